@@ -200,11 +200,13 @@ def test_any_way_to_write_the_file_keeps_its_comments(text):
     [
         ((*MACHINES, *TRIPS, "--users=eu"), 1),
         (("eu=10.0.1.1", "us=10.0.2.1,nodes=4", "ap=10.0.3.1", *TRIPS, "--users=us"), 4),
-        (("eu=10.0.1.1", "eu=10.0.1.2", "eu=10.0.1.3"), 3),
+        (("eu=10.0.1.1", "eu=10.0.1.2", "eu=10.0.1.3"), 1),
+        (("eu=10.0.1.1", "eu=10.0.1.2", "eu=10.0.1.3", "--replicas=1"), 3),
+        (("eu=10.0.1.1", "eu=10.0.1.2", "eu=10.0.1.3", "eu=10.0.1.4"), 4),
         ((*MACHINES, *TRIPS, "--users=eu", "--shards=6"), 6),
     ],
 )
-def test_each_node_that_may_lead_gets_one_shard(run, words, shards):
+def test_each_node_that_may_lead_gets_one_shard_unless_all_hold_everything(run, words, shards):
     said = run("init", "orders", *words, "--dry-run").stdout
     assert f"and {shards} shard" in said
     assert ("task queues" in said) == (shards > 1)

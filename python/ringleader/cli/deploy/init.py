@@ -48,8 +48,8 @@ _REBUILD = ("rebuild", "file")
     "--shards",
     type=click.IntRange(1, SHARDS_MAX),
     metavar="N",
-    help="Number of shards. They can be split later, but not merged.  [default: one for each "
-    "node in the leaders' datacenter]",
+    help="Number of shards. They can be split later, but not merged.  [default: 1 if every "
+    "node holds every shard, or else one for each node in the leaders' datacenter]",
 )
 @click.option(
     "--tls-name",

@@ -62,7 +62,8 @@ def create(
     replicas = replicas or (5 if len(dcs) >= 5 else min(3, count))
     leaders = forecast.best_leaders(dcs, near, between)
     leading = [it for it in inventory.nodes if it["dc"] == (leaders or dcs)[0]]
-    shards = shards or min(len(leading), SHARDS_MAX)
+    # If every node holds every shard, further shards add no room, and make writes more costly.
+    shards = shards or (1 if replicas >= count else min(len(leading), SHARDS_MAX))
     settings: Table = {"name": folder.name, "shards": shards, "replicas": replicas}
     if leaders:
         table: dict[str, Table] = {}
