@@ -1,6 +1,6 @@
 """How much is answered in time during an overload, and how soon service is normal again.
 
-    python -m bench.overload [--load scripts] [--system ringleader] [--rounds 3] [--timeline]
+    python -m bench.overload [--load scripts] [--system ringleader] [--rounds 3] [--beside COMMIT]
 
 README.md beside this file has the method and the results.
 """
@@ -27,6 +27,7 @@ from bench.overload.figures import (
     worst,
 )
 from bench.overload.systems import PEERS, WRITES
+from bench.support import builds
 
 #: The load before and after a peak, and during it, as parts of the capacity.
 USUAL, PEAK = 0.4, 2.5
@@ -55,7 +56,8 @@ def measure(load: str, system: str, cores: set[int], options: argparse.Namespace
         if system in PEERS:
             running = systems.peer(Path(folder), system, load)
         else:
-            running = systems.ringleader(Path(folder), load, options.follower, options.tls)
+            code = options.code if system == options.beside else None
+            running = systems.ringleader(Path(folder), load, options.follower, options.tls, code)
         with running as target:
             clients = Clients(target, cores, RETRIES[options.retries])
             if not (capacity := capacity_of(clients)):
@@ -75,6 +77,7 @@ def parsed_options() -> argparse.Namespace:
     parser.add_argument("--seconds", type=int, default=PEAK_SECONDS, help="of each peak")
     parser.add_argument("--peaks", type=int, default=PEAKS, help="in a row, in each round")
     parser.add_argument("--rounds", type=int, default=1, help="each with new servers")
+    parser.add_argument("--beside", metavar="COMMIT", help="or built checkout, as a further system")
     parser.add_argument("--retries", choices=RETRIES, default="few", help="of the clients")
     for flag, meaning in {
         "follower": "use a follower of ringleader",
@@ -88,6 +91,12 @@ def parsed_options() -> argparse.Namespace:
         parser.error("--seconds, --peaks and --rounds must be at least 1.")
     if (options.load, options.system) == (["scripts"], ["etcd"]):
         parser.error("etcd runs no scripts.")
+    if options.beside:
+        try:
+            builds.ensure(build := builds.locate(options.beside))
+        except builds.BuildError as error:
+            parser.error(str(error))
+        options.system, options.code = [*options.system, options.beside], build.path
     return options
 
 
@@ -103,10 +112,14 @@ def main() -> None:
         cores = {max(cores)}
     print("| load | system | capacity per second | sent | answered in time | normal after |")
     print("| --- " * 6 + "|")
-    for load, system in product(options.load, options.system):
-        if (load, system) != ("scripts", "etcd"):
-            results = [measure(load, system, cores, options) for _ in range(options.rounds)]
-            print("|", " | ".join([load, system, *cells(results)]), "|", flush=True)
+    for load in options.load:
+        results: dict[str, list[Result]] = {
+            it: [] for it in options.system if (load, it) != ("scripts", "etcd")
+        }
+        for _, system in product(range(options.rounds), results):  # the systems take turns
+            results[system].append(measure(load, system, cores, options))
+        for system, rounds in results.items():
+            print("|", " | ".join([load, system, *cells(rounds)]), "|", flush=True)
 
 
 if __name__ == "__main__":

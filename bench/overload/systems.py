@@ -88,8 +88,13 @@ def peer(folder: Path, system: str, load: str) -> Iterator[Target]:
 
 
 @contextmanager
-def ringleader(folder: Path, load: str, through_follower: bool, has_tls: bool) -> Iterator[Target]:
-    """Run three nodes, and check afterwards that a session of the lock service has survived."""
+def ringleader(
+    folder: Path, load: str, through_follower: bool, has_tls: bool, code: Path | None = None
+) -> Iterator[Target]:
+    """Run three nodes, and check afterwards that a session of the lock service has survived.
+
+    `code` is the folder with the compiled package of another commit.
+    """
     settings = {"shards": 1, "leaders": ["eu"], "locks": {}, "timing": {"election_ms": 1000}}
     tls, for_kazoo = None, {}
     if has_tls:
@@ -101,6 +106,8 @@ def ringleader(folder: Path, load: str, through_follower: bool, has_tls: bool) -
         for_kazoo = {"use_ssl": True, "ca": str(authority.pem)}
     dcs = {"eu": 1, "us": 1, "ap": 1}
     with Cluster(folder, dcs, settings, tls=tls) as cluster, ExitStack() as stack:
+        if code:
+            cluster.environment = {**cluster.environment, "PYTHONPATH": str(code)}
         cluster.start()
         wait_until(lambda: cluster.call("eu-1", "SET", "key", 1, db=1), "the database is open")
         time.sleep(4)  # its preferred leader takes over
