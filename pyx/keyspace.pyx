@@ -114,12 +114,12 @@ cdef class LongString:
         return _bytes(c.rl_entry_value(self._entry) + <size_t>start, stop - start)
 
 
-cdef object _lent(rl_entry *entry):
-    """Like `_value`, but a `LongString` in place of a string that is too long for one step."""
+cdef object _lent(rl_entry *entry, size_t copied_bytes_max):
+    """Like `_value`, but a `LongString` in place of a string that is too long to be copied."""
     if c.rl_entry_kind(entry) != c.RL_STRING:
         return _value(entry)
     cdef const rl_entry *string = c.rl_entry_string(entry)
-    if string.value_bytes <= _COPIED_BYTES_MAX:
+    if string.value_bytes <= copied_bytes_max:
         return _bytes(c.rl_entry_value(string), string.value_bytes)
     cdef LongString lent = LongString()
     _done(c.rl_keyspace_share(&lent._space, 0, entry))
@@ -149,7 +149,7 @@ cdef tuple _listed(
             found.append(_bytes(entry.bytes, entry.key_bytes))
             size -= entry.key_bytes
         if values:
-            value = _lent(entry) if lends else _value(entry)
+            value = _lent(entry, _COPIED_BYTES_MAX) if lends else _value(entry)
             found.append(value)
             size -= len(value)
         start += 1
@@ -256,7 +256,7 @@ cdef class Table(Collection):
     def lend(self, key, /):
         """Like `get`, but a long string is a `LongString`."""
         cdef rl_entry *entry = self._find(key)
-        return None if entry == NULL else _lent(entry)
+        return None if entry == NULL else _lent(entry, _COPIED_BYTES_MAX)
 
     def __iter__(self):
         return iter(self.walk(0, len(self), sys.maxsize)[1])
@@ -280,7 +280,8 @@ cdef class Table(Collection):
 
     def strings(self, list keys not None, int64_t hide_ms=-1):
         """The value of each key; None if it is missing, no string, or expires by `hide_ms`.
-        A long one is a `LongString`."""
+        One that exceeds its share of a step is a `LongString`."""
+        cdef size_t share_bytes = _COPIED_BYTES_MAX // <size_t>max(1, len(keys))
         cdef c.rl_table *table = &self._space.table
         cdef rl_entry *entry
         cdef list found = [None] * len(keys)
@@ -288,7 +289,7 @@ cdef class Table(Collection):
         for at in range(len(keys)):
             entry = c.rl_table_find(table, _key_in(table.by_hash, keys, at, 1))
             if _shows(entry, hide_ms) and c.rl_entry_kind(entry) == c.RL_STRING:
-                found[at] = _lent(entry)
+                found[at] = _lent(entry, share_bytes)
         return found
 
     def position_of(self, uint64_t cursor):
@@ -395,7 +396,7 @@ cdef class List(Collection):
         """The element at a position, or None.  A long one is a `LongString`."""
         cdef rl_path path
         cdef rl_entry *entry = _first(self._space.table.by_hash, position, False, &path)
-        return None if entry == NULL else _lent(entry)
+        return None if entry == NULL else _lent(entry, _COPIED_BYTES_MAX)
 
     def find(self, element, size_t start, size_t count, int64_t size, bint reverse=False):
         """Visit elements like `listed`.  Returns the next position, and those of `element`."""

@@ -65,7 +65,8 @@ def seen(space: Any) -> Any:
     some = [*numbered(99), b"h0"]
     return (
         b"".join(space.pieces(997)), list(space), space.key_bytes, space.value_bytes,
-        space.hash_count, space.field_count, space.next_due, space.strings(some, 2),
+        space.hash_count, space.field_count, space.next_due,
+        [it and (type(it).__name__, it[:]) for it in space.strings(some, 2)],
         space.count_of(some, 2), [space.expiry(key) for key in some],
         [space.due_count(moment) for moment in range(-1, 6)],
         [space.lasting_key(at) for at in range(0, lasting, lasting // 9 + 1)],

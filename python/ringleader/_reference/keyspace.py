@@ -82,8 +82,8 @@ class LongString:
         return self._value[part]
 
 
-def _lent(value: Any) -> Any:
-    return LongString(value) if type(value) is bytes and len(value) > STORE_STEP_BYTES else value
+def _lent(value: Any, copied_bytes_max: int = STORE_STEP_BYTES) -> Any:
+    return LongString(value) if type(value) is bytes and len(value) > copied_bytes_max else value
 
 
 class Collection:
@@ -157,7 +157,8 @@ class Table(Mapping[bytes, Any], Collection):
 
     def strings(self, keys: list[bytes], hide_ms: int = -1) -> list[bytes | LongString | None]:
         values = [self[key] if self._shows(key, hide_ms) else None for key in keys]
-        return [_lent(value) if type(value) is bytes else None for value in values]
+        share_bytes = STORE_STEP_BYTES // max(1, len(keys))
+        return [_lent(value, share_bytes) if type(value) is bytes else None for value in values]
 
     def position_of(self, cursor: int) -> int:
         return bisect_left(self._by_hash(), (cursor << 16, b""))

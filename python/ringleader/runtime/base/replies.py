@@ -197,6 +197,10 @@ class ReplyStream:
         """
         raise NotImplementedError
 
+    def open_item(self, handle: bytes) -> ReplyStream:
+        """Return the stream whose handle is an item of this one."""
+        raise NotImplementedError
+
     def whole(self) -> Reply:
         """Return the whole streamed reply as an ordinary value.
 

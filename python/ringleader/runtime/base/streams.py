@@ -36,6 +36,8 @@ from ringleader.runtime.base.scheduler import DeferredReply, Steps
 #: The kinds of a stream that is an array of any replies, and of one that is a single reply.
 VALUES: Final = b"v"
 SINGLE: Final = b"1"
+#: The kind of an array that another node holds, and whose items may be streams themselves.
+ARRAY: Final = b"a"
 #: The kinds of a `ValueStream`.
 PACKED_KINDS: Final = frozenset((VALUES, SINGLE, Members.kind, Pairs.kind))
 #: Starts to yield the items of a reply, in short lists that may be empty.
@@ -226,9 +228,7 @@ def packed_part(
     return in_pieces([_PART.pack(len(packed)), packed])
 
 
-def unpacked_parts(
-    stream: ReplyStream, open_remote: Callable[[bytes], ReplyStream] | None = None
-) -> Iterator[list[Reply] | DeferredReply | None]:
+def unpacked_parts(stream: ReplyStream) -> Iterator[list[Reply] | DeferredReply | None]:
     """Yield the lists of replies of a counted stream whose pieces were made by `packed_part`.
     Between them, None and a `DeferredReply` mean the same as in `ReplyStream.pieces`.
 
@@ -237,6 +237,7 @@ def unpacked_parts(
         FormatError: the stream's bytes are invalid.
     """
     data, left = bytearray(), stream.count or 0
+    open_item = stream.open_item if stream.kind == ARRAY else None
     for piece in stream.pieces():
         if not isinstance(piece, bytes):
             yield piece
@@ -246,7 +247,7 @@ def unpacked_parts(
             end = _PART.size + _PART.unpack_from(data)[0]
             if len(data) < end:
                 break
-            part = unpack(data[_PART.size : end], open_remote)
+            part = unpack(data[_PART.size : end], open_item)
             if part.__class__ is not list or len(part) > left:
                 raise FormatError("a part of a long array is no array, or is too long")
             left -= len(part)
@@ -305,7 +306,13 @@ def _copied(items: list[Reply]) -> list[bytes]:
     """Return strings with a copy in place of each `StoredString`."""
     if not _has_stored(items):
         return items
-    return [it if type(it) is bytes else it.whole() for it in items]
+    return [it.whole() if type(it) is StoredString else it for it in items]
+
+
+def copied_if_short(values: list[Reply]) -> Reply:
+    """Return some strings or nulls, as copies if those take less memory than a stream would."""
+    is_short = _has_stored(values) and held_bytes(values) <= STREAM_VALUE_BYTES
+    return _copied(values) if is_short else values
 
 
 def whole_string(reply: bytes | ReplyStream) -> Steps[bytes]:
@@ -498,15 +505,18 @@ def bytes_of(stream: ReplyStream, protocol: int) -> Iterator[bytes | DeferredRep
         return
     if stream.kind != SINGLE:
         yield head_of(count, stream.kind, protocol)
-    if stream.kind not in PACKED_KINDS:
+    if stream.kind not in PACKED_KINDS and stream.kind != ARRAY:
         yield from stream.pieces()
         return
     try:
         for part in stream.parts() if isinstance(stream, ValueStream) else unpacked_parts(stream):
-            if isinstance(part, list):
+            if not isinstance(part, list):
+                yield part
+            elif stream.kind == ARRAY and room_after(part) < 0:
+                for it in chain.from_iterable(parts_of(item, protocol) for item in part):
+                    yield from in_pieces(it) if isinstance(it, list) else bytes_of(it, protocol)
+            else:
                 items = in_pairs(part) if is_paired(stream.kind, protocol) else part
                 yield from in_pieces(_without_head(items, protocol))
-            else:
-                yield part
     except FormatError as error:
         raise CommandError(f"ERR {error}") from None

@@ -325,6 +325,17 @@ class MappedWaiter:
 
 
 @final
+class DirectWaiter:
+    """Marks a waiter that sends its reply to the client as it is. So a long array from another node
+    stays a stream, which is pulled only as the client reads."""
+
+    __slots__ = ("resolve",)
+
+    def __init__(self, waiter: ReplyWaiter) -> None:
+        self.resolve = waiter.resolve
+
+
+@final
 class Gather:
     """Collects the replies to the parts of a command that spans shards, and merges them."""
 
@@ -362,6 +373,17 @@ class Gather:
             return self._merge(self._replies)
         self._waiting = True
         return PENDING
+
+
+@final
+class DirectWaiter:
+    """Marks a waiter that sends its reply to the client as it is. So a long array from another node
+    stays a stream, which is pulled only as the client reads."""
+
+    __slots__ = ("resolve",)
+
+    def __init__(self, waiter: ReplyWaiter) -> None:
+        self.resolve = waiter.resolve
 
 
 @final

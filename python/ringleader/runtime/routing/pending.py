@@ -11,14 +11,15 @@ from ringleader.errors import FormatError
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import CommandError, ReplyError, ReplyStream
 from ringleader.runtime.base.scheduler import Job, Scheduler
+from ringleader.runtime.base.streams import ARRAY
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
 from ringleader.runtime.groups.replica import Args
-from ringleader.runtime.groups.routing import Origin, ReplyWaiter
+from ringleader.runtime.groups.routing import DirectWaiter, Origin, ReplyWaiter
 from ringleader.runtime.peers.codec import PeerResponse
 from ringleader.runtime.routing.leader_cache import LeaderCache
 from ringleader.runtime.routing.nearest import IN_FLIGHT, NearestReads
-from ringleader.runtime.routing.relay import ARRAY, StreamRelay
+from ringleader.runtime.routing.relay import StreamRelay
 
 UNCERTAIN = ReplyError(
     "UNCERTAIN the outcome of this command is not known: it may have taken effect, or may yet"
@@ -130,7 +131,8 @@ class PendingCommand:
                 reply = replies.unpack(response.reply)
             except FormatError:
                 reply = self._with_streams(peer, response.reply)
-                if isinstance(reply, ReplyStream) and reply.kind == ARRAY:
+                is_array = isinstance(reply, ReplyStream) and reply.kind == ARRAY
+                if is_array and type(self.waiter) is not DirectWaiter:
                     router.scheduler.add(self._collect(reply))
                     return
             self.waiter.resolve(reply)

@@ -11,8 +11,8 @@ A node pulls only while its client reads, and only a few pieces ahead. So heartb
 connection are hardly delayed. A stream survives a change of leader, but not the loss of its node.
 
 From feature level 5 on, a long array of any replies, such as that of a transaction, is a stream
-too. The client's node pulls all of it in steps (`StreamRelay.collected`), and then has the same
-array.
+too. If the client's node must look into it, it pulls all of it in steps (`StreamRelay.collected`),
+and then has the same array.
 
 The first piece of a few streams is fetched before the client reads them. Otherwise each reply of a
 pipeline would cost a round trip of its own.
@@ -23,7 +23,6 @@ from __future__ import annotations
 import struct
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
-from functools import partial
 from typing import Final, final
 from weakref import WeakSet, WeakValueDictionary
 
@@ -51,6 +50,7 @@ from ringleader.runtime.base.replies import (
 )
 from ringleader.runtime.base.scheduler import DeferredReply, Job, Scheduler, Steps
 from ringleader.runtime.base.streams import (
+    ARRAY,
     PACKED_KINDS,
     StoredString,
     held_bytes,
@@ -66,8 +66,6 @@ from ringleader.runtime.peers.peer import Done
 
 #: The shard number of these requests. No shard has it, so a refusal ends no shard's epoch.
 NO_SHARD: Final = SHARDS_MAX
-#: The `ReplyStream.kind` of an array of any replies.
-ARRAY: Final = b"a"
 _KINDS: Final = PACKED_KINDS | {b"*", b"%", b"$", ARRAY}
 _COUNT, _NEXT, _KEEP = b"STREAM.COUNT", b"STREAM.NEXT", b"STREAM.KEEP"
 #: A handle holds the id, `ReplyStream.count` or -1, and `ReplyStream.kind`.
@@ -81,12 +79,9 @@ _TOO_MANY_AFTER_WRITE: Final = ReplyError(
 
 
 def _held_bytes(stream: ReplyStream) -> int:
-    """Return the bytes that a streamed reply holds in memory, beyond the store's own data.
-
-    An array gets a fixed estimate, because measuring it would take too long.
-    """
-    if stream.kind == ARRAY:
-        return STREAM_VALUE_BYTES
+    """Return the bytes that a streamed reply holds in memory, beyond the store's own data."""
+    if type(stream) is _Array:
+        return stream.held_bytes
     if type(stream) is StoredString:
         return 0
     return (stream.count or 0) if stream.kind == b"$" else held_bytes(stream)
@@ -110,6 +105,7 @@ class _ExportedStream:
         self._counting = stream.counted()
         self._pieces = stream.pieces()
         self._offset = 0
+        self._unsent: list[bytes] = []
 
     def count(self, due_s: float) -> Steps[Reply]:
         """Count the stream's items until `due_s`. Return their number, or None if unfinished."""
@@ -119,29 +115,45 @@ class _ExportedStream:
                 break
         return self._stream.count
 
-    def piece(self, due_s: float) -> Steps[Reply]:
-        """Encode more of a long reply until `due_s`. Return [offset, bytes, whether it ended]."""
-        offset = self._offset
-        pieces = []
+    def piece(self, due_s: float, respond: Responder) -> Steps[Reply]:
+        """Encode more of a long reply until `due_s`. Return [offset, bytes, whether it ended].
+
+        Bytes that `respond` would drop stay here for the next pull, or the stream would break.
+        """
+        has_ended = not self._unsent and (yield from self._encode(due_s))
+        if self._unsent and respond.is_full:
+            return [self._offset, b"", False]
+        offset, data, self._unsent = self._offset, b"".join(self._unsent), []
+        self._offset, self.is_done = offset + len(data), has_ended
+        return [offset, data, has_ended]
+
+    def _encode(self, due_s: float) -> Steps[bool]:
+        """Add the bytes for one pull to `_unsent`, and return whether the stream has ended."""
+        size = 0
         for step, piece in enumerate(self._pieces):
             if isinstance(piece, bytes):
-                pieces.append(piece)
-                self._offset += len(piece)
+                self._unsent.append(piece)
+                size += len(piece)
             yield None
-            is_late = step >= STREAM_PULL_STEPS or self._now_s() >= due_s
-            if is_late or self._offset - offset >= STREAM_PIECE_BYTES:
-                break
-        else:
-            self.is_done = True
-        return [offset, b"".join(pieces), self.is_done]
+            if step >= STREAM_PULL_STEPS or self._now_s() >= due_s or size >= STREAM_PIECE_BYTES:
+                return False
+        return True
 
 
 @final
 class _Array(ReplyStream):
-    """Streams a long array of any replies to another node, as a series of packed arrays."""
+    """Streams a long array of any replies to another node, as a series of packed arrays.
+
+    Attributes:
+        held_bytes: an estimate of its copies, because measuring all depths would take too long.
+    """
 
     def __init__(self, items: list[Reply], export: Callable[[ReplyStream], Reply]) -> None:
         super().__init__(len(items), ARRAY)
+        some = items[:STREAM_ARRAY_ITEMS]
+        self.held_bytes = sum(len(it) for it in some if type(it) is bytes)
+        if StoredString not in map(type, some):
+            self.held_bytes = max(self.held_bytes, STREAM_VALUE_BYTES)
         self._portions = portions(items)
         self._export = export
 
@@ -193,6 +205,10 @@ class _RemoteStream(ReplyStream):
                     pass
                 case _:
                     raise CommandError(_LOST)
+
+    def open_item(self, handle: bytes) -> ReplyStream:
+        """Return the stream for an item of this array, which the same node holds."""
+        return self._relay.open_remote(self.peer, self.shard, self.args, handle)
 
     def _answer(self, deferred: DeferredReply) -> Steps[Reply]:
         """Wait for the reply to a request. Return None if the peer or the connection was too busy.
@@ -255,7 +271,7 @@ class StreamRelay:
         """
         if self.level.active < features.STREAMS:
             return stream.whole()
-        if _held_bytes(stream) and not self._has_room:
+        if (size := _held_bytes(stream)) and not self._has_room(size):
             return stream.whole()
         if len(self.exported) >= STREAMS_SERVED_MAX:
             return _TOO_MANY_AFTER_WRITE if stream.kind in PACKED_KINDS else _TOO_MANY
@@ -266,15 +282,14 @@ class StreamRelay:
             _HANDLE.pack(id, -1 if stream.count is None else stream.count, stream.kind)
         )
 
-    @property
-    def _has_room(self) -> bool:
-        """Return whether this node can keep one more long reply for another node to pull in pieces.
+    def _has_room(self, held_bytes: int) -> bool:
+        """Return whether this node can keep one more long reply, which holds so many bytes.
 
         This is asked only for replies that could also be sent whole. They may use half of
         `STREAMS_SERVED_MAX`, and the rest is reserved for replies that must be streamed.
         """
         has_slot = len(self.exported) < STREAMS_SERVED_MAX // 2
-        return has_slot and self._exported_bytes < STREAM_VALUES_BYTES_MAX
+        return has_slot and (not held_bytes or self._exported_bytes < STREAM_VALUES_BYTES_MAX)
 
     def _drop_export(self, id: bytes) -> None:
         """Forget a long reply that was kept for another node to pull, which frees its memory."""
@@ -286,10 +301,10 @@ class StreamRelay:
         if (
             reply.__class__ is list
             and self.level.active >= features.ARRAY_STREAMS
-            and self._has_room
             and is_long(reply, STREAM_ARRAY_ITEMS)
+            and self._has_room((array := _Array(reply, self._export_item)).held_bytes)
         ):
-            reply = _Array(reply, self._export_item)
+            reply = array
         return replies.pack(reply, self._export_item if reply.__class__ is list else self.export)
 
     def _export_item(self, stream: ReplyStream) -> Reply:
@@ -305,10 +320,8 @@ class StreamRelay:
             CommandError: the node that holds the stream was lost.
             FormatError: the stream's bytes are invalid.
         """
-        assert isinstance(stream, _RemoteStream)
-        open_remote = partial(self.open_remote, stream.peer, stream.shard, stream.args)
         items: list[Reply] = []
-        for part in unpacked_parts(stream, open_remote):
+        for part in unpacked_parts(stream):
             if isinstance(part, list):
                 items += part
                 yield None
@@ -388,9 +401,8 @@ class StreamRelay:
         try:
             while source.pulls:
                 request, respond, due_s = source.pulls[0]
-                reply = yield from (source.count if request.args[0] == _COUNT else source.piece)(
-                    due_s
-                )
+                is_count = request.args[0] == _COUNT
+                reply = yield from source.count(due_s) if is_count else source.piece(due_s, respond)
                 respond(PeerResponse(request.id, "done", replies.pack(reply)), id)
                 source.pulls.popleft()
         except CommandError:

@@ -54,7 +54,7 @@ from ringleader.runtime.base.replies import (
     pack,
 )
 from ringleader.runtime.base.scheduler import finish
-from ringleader.runtime.base.streams import ListingStream
+from ringleader.runtime.base.streams import ListingStream, copied_if_short
 from ringleader.runtime.groups.chain import ID_BYTES
 from ringleader.runtime.groups.machine import NO_BATCH, ReplicaMachine
 from ringleader.runtime.groups.request_ids import ONCE, OPEN
@@ -691,8 +691,8 @@ class Store(ReplicaMachine):
         """Run a read whose reply may be long, and return a stream if it is a long listing."""
         if command.arity < 0:
             if len(args) <= _VALUES_TOGETHER:
-                return command.run(self.keys, args)
-            return self._values(command, args, -command.arity - 1)
+                return copied_if_short(command.run(self.keys, args))
+            return copied_if_short(self._values(command, args, -command.arity - 1))
         source = self.long_read(args, self.keys.hide_ms)
         if source is None:
             return command.run(self.keys, args)

@@ -22,7 +22,13 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import PENDING, Gather, ReplyWaiter, execute_deferred
+from ringleader.runtime.groups.routing import (
+    PENDING,
+    DirectWaiter,
+    Gather,
+    ReplyWaiter,
+    execute_deferred,
+)
 from ringleader.services.store.machine.commands import COMMANDS as DATA
 from ringleader.services.store.machine.commands import (
     INTERNAL,
@@ -163,6 +169,7 @@ def _splitter(name: bytes) -> Run[RedisSession]:
         if is_long:
             return session.run_alone(_long(session, command, args, waiter))
         if is_in_one:
+            waiter = DirectWaiter(waiter) if name == b"MGET" else waiter
             return session.execute(command, args, numbers[0], waiter)
         check_sizes(command, args)  # before any part is begun
         parts, merge = by_shard(name, args, numbers)
