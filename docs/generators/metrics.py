@@ -26,7 +26,7 @@ def _ones(names: str) -> dict[str, Any]:
 
 def _status() -> LocalNodeStatus:
     """A status in which nothing is absent, so that every metric has a sample."""
-    server = NonCallableMock(sessions=[], gates=[], misfits=NonCallableMock(handshakes={}))
+    server = NonCallableMock(sessions=[], gates={}, misfits=NonCallableMock(handshakes={}))
     status = {
         **_ones("disk_low disk_free_bytes disk_size_bytes refuses_writes"),
         "overloaded": ["shard 0"],

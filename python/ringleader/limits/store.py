@@ -82,8 +82,6 @@ CLIENTS_UNTIMED_BYTES: Final = 2**14
 CLIENT_OUTPUT_TURN_BYTES: Final = 2**20
 #: If this many bytes of replies wait for the socket, the connection's commands wait.
 CLIENT_OUTPUT_PAUSE_BYTES: Final = 2**20
-#: The memory of a reply while it is streamed. Half of `clients_bytes_max` is room for those.
-CLIENT_STREAM_BYTES: Final = CLIENT_OUTPUT_TURN_BYTES + CLIENT_OUTPUT_PAUSE_BYTES
 #: Bytes of one reply, unless the configuration sets another limit. A reply that is larger by more
 #: than CLIENT_OUTPUT_PAUSE_BYTES is replaced by an error.
 CLIENT_OUTPUT_BYTES_MAX: Final = 2**28

@@ -33,7 +33,7 @@ assert slot_of(b"b") < MIDDLE <= slot_of(b"a")
 class Client:
     def __init__(self, group: Splitting, name: str) -> None:
         level = Level(max(4, group.level))
-        cluster: Any = SimpleNamespace(name=name, level=level, needs_detour=lambda name: False)
+        cluster: Any = SimpleNamespace(name=name, level=level, is_hidden=lambda name: False)
         self.group = group
         self.session = RedisSession(
             ServerState(group[name].router, cluster, TABLE), lambda session: None

@@ -1,4 +1,4 @@
-"""Mistakes in the admission of writes, put in one by one. The first two were those of 0.9.0.
+"""Mistakes in the admission of writes, put in one by one. The first three were released.
 
 The simulator must find each. tests/support/mutants.py describes the command line.
 """
@@ -14,6 +14,11 @@ from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios import backpressure
 
 GATE, ADMISSION = "services/store/redis/gate.py", "services/store/redis/admission.py"
+#: A limit for all shards together, of which the shards of database 0 notice nothing.
+_SHARED_LIMIT = """\
+is_full = sum(self.shard_bytes.values()) >= 2 * self._bytes_max
+        return self._has_room(shards) and not (is_full and shards[0] >= 4)
+"""
 
 
 def settings(seed: int, faults: str = "none") -> Settings:
@@ -40,11 +45,12 @@ MUTANTS = {
         "if self.is_at_barrier or not self.may_begin(self.in_flight_count, 0):",
         "if False:",
     ),
-    "stalled-shards-count-for-the-node": _mutant(GATE, " and shard not in self._stalled:", ":"),
-    "transaction-counts-for-the-shard-that-does-not-stall": _mutant(
-        GATE, "return tuple(awaited) or charge.shards", "return charge.shards"
+    "all-databases-share-a-limit": Mutant(
+        changes_in(GATE, ("return self._has_room(shards)\n", _SHARED_LIMIT))
+        + changes_in(ADMISSION, ("self._database = database", "pass")),
+        frozenset([24]),
     ),
-    "all-writes-wait-for-paced-input": _mutant(GATE, "if not is_paced:", "if False:"),
+    "all-writes-wait-for-paced-input": _mutant(GATE, "if is_paced and any(", "if any("),
     "answered-write-still-counts": _mutant(
         GATE, "self.gate.release(self, is_answered=True)", "pass"
     ),

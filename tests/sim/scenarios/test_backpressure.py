@@ -1,4 +1,4 @@
-"""A write waits only for its own shard or a full node, whatever the others wait for."""
+"""A write waits only for its own shard, whatever other shards and databases wait for."""
 
 from __future__ import annotations
 

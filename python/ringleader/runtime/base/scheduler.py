@@ -147,11 +147,6 @@ class Semaphore:
         self._free = count
         self._waiting: deque[DeferredReply] = deque()
 
-    @property
-    def waiting_count(self) -> int:
-        """Return the number of jobs that sleep."""
-        return len(self._waiting)
-
     def holding(self, steps: Steps[T]) -> Steps[T]:
         """Run the steps once there is a place for them, and return their result."""
         place = DeferredReply()

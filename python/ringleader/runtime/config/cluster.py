@@ -73,8 +73,7 @@ class Limits:
         "The memory for the unfinished commands and unread replies of all clients. Above it, the "
         "node stops reading from clients that use more than their share. If waiting data takes "
         "more than half of it, the node closes the clients with the most, and those with "
-        "`CLIENT NO-EVICT` last. Half of it is room for "
-        "[long replies](failures.md#reads-that-wait).")
+        "`CLIENT NO-EVICT` last.")
     client_output_bytes_max: int = setting(64 * 2**20, (2**16, 2**40),
         "The size of one reply that is not streamed. A reply that is more than 1 MiB larger is "
         "replaced by `-ERR` or `-UNCERTAIN`.")

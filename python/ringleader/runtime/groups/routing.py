@@ -177,13 +177,6 @@ class CommandRouter(Protocol):
     def busy_s(self, number: int) -> float:
         """Return when a shard's leader last said that its replies are late, but will come."""
 
-    def has_stalled(self, database: int, within_s: float) -> bool:
-        """Return whether a shard of a database has no leader, or has lately been overloaded or
-        held by a script."""
-
-    def may_be_stalled(self, number: int) -> bool:
-        """Return whether a shard has no leader that answers, or that has just said it is busy."""
-
     def abandon(self, origin: Origin) -> None:
         """Drop the commands of a client that has given up, unless they have begun."""
 
@@ -373,17 +366,6 @@ class Gather:
             return self._merge(self._replies)
         self._waiting = True
         return PENDING
-
-
-@final
-class DirectWaiter:
-    """Marks a waiter that sends its reply to the client as it is. So a long array from another node
-    stays a stream, which is pulled only as the client reads."""
-
-    __slots__ = ("resolve",)
-
-    def __init__(self, waiter: ReplyWaiter) -> None:
-        self.resolve = waiter.resolve
 
 
 @final

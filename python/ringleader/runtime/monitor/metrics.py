@@ -390,7 +390,7 @@ class Metrics:
             clients.get("held_bytes", 0),
         )
         if isinstance(waiting := clients.get("waiting"), dict):
-            words = "Connections that wait for room: to begin a `write`, or to get a long `reply`."
+            words = "Connections that wait to begin a `write`. The kind `reply` is always 0."
             yield gauges("clients_waiting", words, ["kind"], waiting.items())
         for key, value in clients.items():
             if key not in ("connected", "held_bytes") and _is_count(value):

@@ -5,7 +5,6 @@ for that shard then begin again. If the leader fails, the notices end, and the c
 whole timeout to find the next one.
 
 An overloaded leader sends them too, and a node gets them while its responses wait for a slow link.
-So they also tell a node whether a client may have left because of the shard (`Router.has_stalled`).
 """
 
 from __future__ import annotations

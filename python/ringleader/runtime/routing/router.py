@@ -34,7 +34,6 @@ from typing import Any
 from ringleader._internal import features
 from ringleader.consensus.constants import LEADER
 from ringleader.limits import (
-    HELD_REPORT_S,
     PEER_CALLS_MAX,
     PEER_PIPELINE_COMMANDS_MAX,
     PENDING_COMMANDS_MAX,
@@ -542,19 +541,6 @@ class Router:
     def give_up_waiting(self) -> None:
         """Answer each command that has arrived by now with an error, if it is due to be sent."""
         self._given_up_s = self.clock.now_s() + self.timeout_s
-
-    def has_stalled(self, database: int, within_s: float) -> bool:
-        """See `CommandRouter.has_stalled`."""
-        own = self.shard_of_database.get(database)
-        numbers = self.slot_shards if own is None else [own]
-        if any(it in self._parked and not self.leaders.reachable_leader(it) for it in numbers):
-            return True
-        return self.busy_notices.last_s(numbers) > self.clock.now_s() - within_s
-
-    def may_be_stalled(self, number: int) -> bool:
-        """See `CommandRouter.may_be_stalled`."""
-        is_busy = self.busy_s(number) > self.clock.now_s() - HELD_REPORT_S
-        return is_busy or not self.leaders.reachable_leader(number)
 
     def abandon(self, origin: Origin) -> None:
         """See `CommandRouter.abandon`."""

@@ -21,7 +21,7 @@ def overloaded(router: Router, server: RedisServer | None = None) -> list[str]:
     titles = [it.title for it in replicas if it.shedder.overloaded_s > since_s]
     if server is None:
         return titles
-    gates = server.state.gates
+    gates = server.state.gates.values()
     if server.waiting.overloaded_s > since_s or any(it.is_overloaded for it in gates):
         titles.append(_PORT)
     return titles

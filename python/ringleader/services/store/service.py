@@ -328,7 +328,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         self.server.state.redirects.poll()
         self.databases.check()
         self._poll_deliveries()
-        for gate in self.server.state.gates:
+        for gate in self.server.state.gates.values():
             gate.poll()
         self.server.state.is_overloaded = bool(load.overloaded(runtime.router, self.server))
         self.runtime.router.scheduler.add(sweeping())
@@ -421,9 +421,9 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         """The datacenters that should have the leaders, the most preferred first."""
         return self.runtime.config.leaders
 
-    def needs_detour(self, name: str) -> bool:
-        """Return whether some node reaches the node `name` only through others."""
-        return self.runtime.peers.needs_detour(name)
+    def is_hidden(self, name: str) -> bool:
+        """Return whether clients must not be sent to another node."""
+        return views.is_hidden(self.runtime.peers, name)
 
     def why_unready(self, database: int) -> list[str]:
         """Return why the clients of a database should use another node, or []."""

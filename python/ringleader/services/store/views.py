@@ -45,14 +45,19 @@ def nodes(config: ClusterConfig, peers: Peers) -> tuple[NodeView, ...]:
     )
 
 
+def is_hidden(peers: Peers, name: str) -> bool:
+    """Return whether clients must not be sent to another node. One that stops has closed its port.
+    If it needs a detour, a client may be behind the same broken link as a node."""
+    return peers.draining(name) or peers.needs_detour(name)
+
+
 def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
     """Return the cluster's nodes, shards and leaders as this node sees them.
 
-    A client may be behind the same broken link as a node. So this node poses as the leader in place
-    of one that needs a detour.
+    This node poses as the leader in place of one that is hidden.
     """
     hidden: dict[str | None, str] = {
-        name: peers.name for name in peers.names if peers.needs_detour(name)
+        name: peers.name for name in peers.names if is_hidden(peers, name)
     }
     return Topology(
         nodes(config, peers),
@@ -182,8 +187,8 @@ def clients(state: ServerState[Any]) -> dict[str, Any]:
         "connected": len(state.sessions),
         "held_bytes": state.held_bytes,
         "waiting": {
-            "write": sum(it.waiting_count for it in state.gates),
-            "reply": state.stream_room.waiting_count,
+            "write": sum(it.waiting_count for it in state.gates.values()),
+            "reply": 0,  # no reply waits, but dashboards may read this series
         },
         "accepted": state.connections_count,
         "commands": state.commands_count,

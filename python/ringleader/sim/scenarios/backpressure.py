@@ -19,6 +19,7 @@ from ringleader.limits import CLIENTS_FLIGHT_COMMANDS
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.config.slots import SLOTS, slot_of
 from ringleader.runtime.groups.routing import PENDING, MappedWaiter
+from ringleader.runtime.membership.planner import requests
 from ringleader.sim.runner import SECOND, Settings
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 from ringleader.sim.scenarios.frontend.clients import Call, Clients, Connection
@@ -27,14 +28,14 @@ from ringleader.sim.scenarios.frontend.process import PythonScripts, RedisProces
 from ringleader.sim.scenarios.frontend.scenario import RedisScenario
 
 SHARDS: Final = 4
+#: The database of the bystanders, which never stalls.
+DATABASE: Final = 1
 #: The limit of a shard. It is small, so that short runs reach it.
 LIMIT_BYTES: Final = 2**17
 #: The part of a limit that counts as reaching it, because a node only estimates the framing.
 SLACK: Final = 0.9
 #: The time for which a script holds its shard, or the replicas of a shard hear no messages.
 STALL_US: Final = 3 * SECOND
-#: By this time, the nodes must know of a script, and a write that waits for nothing is answered.
-LATE_US: Final = SECOND // 2
 #: A write may wait for this many polls without a reason, while its node notices a change.
 POLLS_MAX: Final = 3
 _NAME: Final = re.compile(rb"write-\d+;")
@@ -53,6 +54,7 @@ class Write(Call):
 
     keys: list[bytes]
     cost: int
+    database: int
     may_be_paced: bool = False
     begun_us: int = 0
     has_ended: bool = False
@@ -60,7 +62,7 @@ class Write(Call):
     @property
     def title(self) -> str:
         """Return what the call does."""
-        return f"{self.cost} bytes for {self.keys}"
+        return f"{self.cost} bytes for {self.keys} in database {self.database}"
 
     def end(self, reply: Reply) -> Reply:
         """Note the router's reply, and return it."""
@@ -72,7 +74,7 @@ class Loaders(Clients):
     """Clients that send pipelines of random writes, mostly through one node.
 
     Attributes:
-        held_us: for each shard that a script is to hold, since when it does so, or 0.
+        held: the shards that a script is to hold.
     """
 
     think_us = 300_000
@@ -80,7 +82,7 @@ class Loaders(Clients):
     def __init__(self, site: Site) -> None:
         super().__init__(site)
         self.by_name: dict[bytes, Write] = {}
-        self.held_us: dict[int, int] = {}
+        self.held: set[int] = set()
         # Each key has its own slot. A write that met a lock would rightly count for its shard.
         keys = {slot_of(key): key for key in (b"%d" % it for it in range(SLOTS))}
         self._keys = [
@@ -96,8 +98,9 @@ class Loaders(Clients):
         self.site.clock.after(SECOND // 2, self._stall, True)
 
     def connect(self, node: Computer, random: Random, subject: Any = None) -> Connection[Any]:
-        """Open a connection, usually to the first node."""
-        self.connections.append(Connection(random.choice([node, *self.nodes()[:1] * 3]), 0))
+        """Open a connection, usually to the first node, for the database `subject` or any."""
+        database = DATABASE * (random.random() < 0.2) if subject is None else subject
+        self.connections.append(Connection(random.choice([node, *self.nodes()[:1] * 3]), database))
         return self.connections[-1]  # type: ignore[no-any-return]
 
     def send(self, connection: Connection[Write], random: Random, delay_us: int) -> None:
@@ -131,7 +134,9 @@ class Loaders(Clients):
         }[kind]
         cost = sum(len(arg) + 8 for args in commands for arg in args)
         cost += len(commands) * LIMIT_BYTES // CLIENTS_FLIGHT_COMMANDS
-        call = Write(name, connection.node.id, self.site.clock.now_us, keys, cost)
+        call = Write(
+            name, connection.node.id, self.site.clock.now_us, keys, cost, connection.database
+        )
         self.calls.append(call)
         self.by_name[name] = call
         return call, commands
@@ -139,7 +144,7 @@ class Loaders(Clients):
     def _stall(self, begins: bool) -> None:
         """Stall one or two shards, or end that, and schedule the opposite."""
         site, random = self.site, self.random
-        self.held_us.clear()
+        self.held.clear()
         deaf: set[int] = set()
         if begins and not self.is_stopped and (nodes := self.nodes()):
             for key in map(next, random.sample(self._keys, random.choice((1, 2)))):
@@ -149,8 +154,8 @@ class Loaders(Clients):
                     deaf.add(shard)
                 else:
                     site.checker.coverage["shards held by a script"] += 1
-                    self.held_us[shard] = 0
-                    connection = self.connect(random.choice(nodes), random)
+                    self.held.add(shard)
+                    connection = self.connect(random.choice(nodes), random, 0)
                     call = self._write(connection, b"HOLD", [key], 0)
                     connection.node.later(0, connection.write, [call])
         for node in site.running():
@@ -170,9 +175,8 @@ class _Scripts(PythonScripts):
         self, sha: bytes, text: bytes, keys: list[bytes], argv: list[bytes]
     ) -> Generator[list[bytes] | None, Any, Reply]:
         """Run a script. Each of its pauses uses up its turn."""
-        site, held_us = self._clients.site, self._clients.held_us
-        while text == b"hold" and (shard := site.checker.shard_of(keys[0])) in held_us:
-            held_us[shard] = held_us[shard] or site.clock.now_us
+        clients = self._clients
+        while text == b"hold" and clients.site.checker.shard_of(keys[0]) in clients.held:
             self.spent_s += 1
             yield None
         return (yield [b"SET", keys[0], argv[0]])
@@ -237,18 +241,12 @@ class WatchedProcess(RedisProcess):
     def poll(self) -> None:
         """Check that each write that waits at a gate has a reason."""
         super().poll()
-        late_us, router = self.site.clock.now_us - LATE_US, self.state.router
-        stalled = {it for it, since_us in self._clients.held_us.items() if 0 < since_us < late_us}
-        stalled.update(it for it in router.slot_shards if router.known_leader(it) is None)
         own = [it for it in self._clients.connections if it.process is self and it.is_open]
-        loads = self._loads(own, stalled, late_us)
-        node_bytes = sum(min(loads[it], LIMIT_BYTES) for it in loads if it not in stalled)
+        loads = self._loads(own)
         polls, self._polls = self._polls, {}
         for write in filter(None, map(self._waiting_write, own)):
             if max(loads[it] for it in self._shards(write)) >= SLACK * LIMIT_BYTES:
                 self.checker.coverage["waits for a shard"] += 1
-            elif node_bytes >= SLACK * 2 * LIMIT_BYTES:
-                self.checker.coverage["waits for the node"] += 1
             elif write.may_be_paced and self._has_enough_paced(own, write):
                 self.checker.coverage["waits for paced pipelines"] += 1
             elif polls.get(write, 0) < POLLS_MAX:
@@ -257,44 +255,33 @@ class WatchedProcess(RedisProcess):
                 self.checker.violate(
                     24,
                     f"{write} waits for the shards {sorted(self._shards(write))}, but they have "
-                    f"{dict(loads)} in flight, and {sorted(stalled)} stall",
+                    f"{dict(loads)} in flight",
                 )
 
     def _shards(self, write: Write) -> set[int]:
-        return {self.state.router.shard_of_slot[slot_of(key)] for key in write.keys}
+        router = self.state.router
+        if write.database:
+            return {router.shard_of_database.get(write.database, -1)}
+        return {router.shard_of_slot[slot_of(key)] for key in write.keys}
 
-    def _loads(
-        self, connections: list[Connection[Write]], stalled: set[int], late_us: int
-    ) -> Counter[int]:
-        """Return the most that each shard can have in flight.
-
-        A write may wait for the earlier ones of its connection. It counts only for the stalled
-        shards among its own, or if it began before `late_us`, among those too.
-        """
+    def _loads(self, connections: list[Connection[Write]]) -> Counter[int]:
+        """Return the most that each shard can have in flight."""
         loads: Counter[int] = Counter()
-        for connection in connections:
-            awaited: set[int] = set()
-            for write in connection.unanswered:
-                if write.begun_us and not write.has_ended:
-                    awaited |= (own := self._shards(write))
-                    is_stuck = stalled & (awaited if write.begun_us < late_us else own)
-                    loads.update(
-                        dict.fromkeys(awaited & stalled if is_stuck else awaited, write.cost)
-                    )
+        for write in chain.from_iterable(it.unanswered for it in connections):
+            if write.begun_us and not write.has_ended:
+                loads.update(dict.fromkeys(self._shards(write), write.cost))
         return loads
 
     def _has_enough_paced(self, connections: list[Connection[Write]], write: Write) -> bool:
         """Return whether the paced pipelines that do not wait have enough input left to fill a
-        shard of this write, or the node."""
+        shard of this write."""
         loads: Counter[int] = Counter()
         for connection in connections:
             rest = [it for it in connection.unanswered if not it.has_ended]
             if rest and rest[-1].may_be_paced and not self._waiting_write(connection):
                 shards = set().union(*map(self._shards, rest))
                 loads.update(dict.fromkeys(shards, sum(it.cost for it in rest)))
-        if max(loads[it] for it in self._shards(write)) >= SLACK * LIMIT_BYTES:
-            return True
-        return sum(min(it, LIMIT_BYTES) for it in loads.values()) >= SLACK * 2 * LIMIT_BYTES
+        return max(loads[it] for it in self._shards(write)) >= SLACK * LIMIT_BYTES
 
     def _waiting_write(self, connection: Connection[Write]) -> Write | None:
         """Return the write at which a connection waits for an admission, or None."""
@@ -318,11 +305,16 @@ class BackpressureScenario(RedisScenario):
         self.site.make_process = partial(WatchedProcess, self.clients)
 
     def _unready(self) -> Iterator[str]:
-        """Yield a reason if there is no cluster map yet, or a shard has never had a leader."""
+        """Ask for the second database, and yield a reason if a node lacks it, or a shard has never
+        had a leader."""
+        if not self.operator.open and not self.checker.map.databases:
+            self.operator.ask(requests.OpenDatabase(DATABASE))
         self.operator.intervene()
         map = self.checker.map
         if not (map.epoch and all(self.checker.leader(it.number) for it in map.shards)):
             yield "the cluster has not started"
+        if not all(it.process.runtime.router.shard_of_database for it in self.site.running()):
+            yield "the second database is not open on all nodes"
 
     def check(self) -> None:
         """Check that nothing counts at a gate once all calls are answered."""
@@ -330,6 +322,6 @@ class BackpressureScenario(RedisScenario):
             it.reply is not PENDING for it in self.clients.calls
         )
         for node in self.site.running():
-            for gate in node.process.state.gates:
-                if (sums := gate.shard_bytes or gate.paced_bytes) or gate.node_bytes:
+            for gate in node.process.state.gates.values():
+                if sums := gate.shard_bytes or gate.paced_bytes:
                     self.checker.violate(24, f"{node.id} is idle, but counts {sums}")

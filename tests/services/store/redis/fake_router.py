@@ -181,7 +181,6 @@ class FakeRouter:
         #: The databases from which this node is cut off.
         self.cut_off: set[int] = set()
         self.unpolled_s = 0.0
-        self.is_stalled = False
         #: The shards that `commit` leaves out, as if a script held them.
         self.held: set[int] = set()
 
@@ -190,12 +189,6 @@ class FakeRouter:
 
     def known_leader(self, number: int) -> str | None:
         return self.name
-
-    def has_stalled(self, database: int, within_s: float) -> bool:
-        return self.is_stalled
-
-    def may_be_stalled(self, number: int) -> bool:
-        return number in self.held
 
     def abandon(self, origin: Origin) -> None:
         origin.has_given_up = True
@@ -292,7 +285,7 @@ class FakeRouter:
 
     leader_dcs: tuple[str, ...] = ()
 
-    def needs_detour(self, name: str) -> bool:
+    def is_hidden(self, name: str) -> bool:
         return False
 
     def why_unready(self, database: int) -> list[str]:

@@ -28,7 +28,7 @@ class Cluster(TransactionGroup):
         super().__init__()
         for name in NAMES:
             node: Any = SimpleNamespace(name=name, dc="eu", level=Level(level))
-            node.needs_detour = lambda name: False
+            node.is_hidden = lambda name: False
             state = self.states[name] = ServerState(self[name].router, node, TABLE)
             for replica in self[name].shards:
                 replica.machine.trial = Trial(replica.machine, SANDBOX.run, lambda *args: None)

@@ -24,11 +24,12 @@ class Node:
     def __init__(self) -> None:
         self.now_s = 0.0
         self.clock_s = lambda: self.now_s
-        self.stalled: set[int] = set()
-        self.gates = tuple(Gate(LIMIT, self.clock_s, self.stalled.__contains__) for _ in "ab")
+        self.gates = {
+            (it, is_long): Gate(LIMIT, self.clock_s) for it in (0, 1) for is_long in (0, 1)
+        }
         self.reply_pool, self.turn, self.users = ReplyPool(), TurnBudget(), Users()
         self.unanswered_max = 100
-        self.long = self.gates[True]
+        self.long = self.gates[0, True]
 
     def writing(self, *shards: int, size: int = LIMIT) -> ReplySlot:
         """Let a new connection begin one write, and return the slot for its reply."""
@@ -77,46 +78,38 @@ def test_a_write_waits_until_its_shard_has_room() -> None:
     assert (client.admission.state, len(client.wakes)) == ("ADMITTED", 1)
     client.write().resolve("OK")
     assert client.update(has_more=False) == "OPEN"
-    assert (node.long.shard_bytes, node.long.node_bytes) == ({}, 0)
+    assert not node.long.shard_bytes
 
 
-def test_no_shard_alone_fills_the_node_but_two_do() -> None:
+def test_full_shards_keep_out_only_the_writes_that_go_to_them() -> None:
     node = Node()
-    node.writing(0, size=10 * LIMIT)
-    assert [node.has_room(0), node.has_room(1), node.has_room(0, 1)] == [False, True, False]
-    slot = node.writing(1)
-    assert not node.has_room(2)
-    slot.resolve("OK")
-    assert node.has_room(2)
+    for shard in range(8):
+        node.writing(shard, size=10 * LIMIT)
+    assert [node.has_room(0), node.has_room(8), node.has_room(0, 8)] == [False, True, False]
 
 
-def test_stalled_shards_do_not_count_for_the_node_while_they_answer_nothing() -> None:
-    node = Node()
-    answered = node.writing(0, size=70_000)
-    node.writing(0), node.writing(1)
-    node.stalled |= {0, 1}
-    node.long.poll()
-    assert [node.has_room(it) for it in range(3)] == [False, False, True]
-    answered.resolve("OK")
-    node.long.poll()
-    assert node.long.node_bytes == LIMIT
-
-
-@pytest.mark.parametrize("is_transaction", [False, True])
-def test_what_waits_for_a_stalled_shard_counts_only_there(is_transaction: bool) -> None:
+def test_a_pipeline_that_selects_another_database_asks_the_gate_of_that() -> None:
     node = Node()
     client = Client(node)
-    client.write((0, 1) if is_transaction else (1,), 4 * LIMIT)
-    client.update(has_more=False)
-    if not is_transaction:
-        client.origin.held, client.origin.series = ["a write"], {0: "a script"}
-    assert not node.has_room(1)
-    node.stalled.add(0)
+    client.write(size=1000)
+    client.admission.note_database(1)
+    assert client.write((5,))
+    assert node.long.shard_bytes == {0: 1000 + node.long.command_bytes}
+    assert [*node.gates[1, True].shard_bytes] == [5]
+
+
+def test_a_shard_that_answers_nothing_does_not_silence_the_queue_of_another() -> None:
+    node = Node()
+    node.writing(0)
+    assert not Client(node).write((0,))
+    node.now_s += 1
     node.long.poll()
-    assert node.has_room(1)
-    node.stalled.clear()
+    slot, clients = node.writing(1), [Client(node, 2 * LIMIT) for _ in range(2)]
+    assert not any(it.write((1,)) for it in clients)
+    node.now_s += 1
     node.long.poll()
-    assert not node.has_room(1)
+    slot.resolve("OK")
+    assert [it.admission.state for it in clients] == ["ADMITTED", "ONE"]
 
 
 def test_those_that_wait_for_another_shard_are_passed_over() -> None:

@@ -29,7 +29,7 @@ class Cluster:
         self.states: dict[str, ServerState[RedisSession]] = {
             name: ServerState(
                 group[name].router,
-                SimpleNamespace(name=name, level=Level(level), needs_detour=lambda name: False),
+                SimpleNamespace(name=name, level=Level(level), is_hidden=lambda name: False),
                 TABLE,
             )
             for name in NAMES

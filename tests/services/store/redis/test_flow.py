@@ -44,19 +44,16 @@ def test_a_pipeline_of_slow_commands_keeps_the_queue_short() -> None:
     assert 0.2 < max(widths) * 0.002 < 0.3
 
 
-@pytest.mark.parametrize("trouble", ["none", "node", "shard"])
 @pytest.mark.parametrize(
-    ("waited_s", "stalled_s", "unread_s", "has_waited"),
+    ("waited_s", "stalled_s", "unread_s", "gives_up"),
     [(0.5, 0, 0, False), (1, 0, 0, True), (2, 2, 0, False), (2, 0, 2, False)],
     ids=["closes soon", "times out", "the node has stalled", "the socket was not read"],
 )
-def test_only_a_client_that_has_waited_for_an_overload_or_a_stall_gives_up(
-    waited_s: float, stalled_s: float, unread_s: float, has_waited: bool, trouble: str
+def test_a_client_that_leaves_after_a_wait_has_given_up(
+    waited_s: float, stalled_s: float, unread_s: float, gives_up: bool
 ) -> None:
-    gives_up = has_waited and trouble != "none"
     talk = Timed()
     talk.session.receive(encoded("SET", "a", 1, "GET") * 100)
-    talk.state.is_overloaded, talk.router.is_stalled = trouble == "node", trouble == "shard"
     assert talk.session.is_full
     assert not talk.session.must_pause()  # or its end would not be seen
     talk.now_s, talk.router.unpolled_s = 1000 + waited_s, stalled_s
@@ -75,7 +72,6 @@ def test_a_half_closed_pipeline_goes_on_while_it_is_answered(
     silent_s: float, has_unread: bool, gives_up: bool
 ) -> None:
     router, now_s = FakeRouter(deferred=True), 1000.0
-    router.is_stalled = True
     server = RedisServer(ClientSettings(), router, router)
     server.loop = FakeLoop()  # type: ignore[assignment]
     server.state.clock_s = lambda: now_s
@@ -149,7 +145,7 @@ def test_a_client_can_give_up_while_it_waits_for_its_turn() -> None:
     talk = Timed()
     talk.session.hold(encoded("INCR", "a"))
     assert not talk.session.must_pause()
-    talk.now_s, talk.state.is_overloaded = talk.now_s + 2, True
+    talk.now_s += 2
     talk.session.client_left(0)
     assert (talk.commit(), talk.router.begun_count) == ([], 0)
 

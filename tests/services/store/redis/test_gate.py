@@ -42,7 +42,7 @@ class Node:
         self.now_s += seconds
         if commits:
             self.router.commit()
-        for gate in self.state.gates:
+        for gate in self.state.gates.values():
             gate.poll()
         while woken := [it for it in self.talks if it.woken or it.session.can_resume()]:
             for talk in woken:
@@ -52,11 +52,11 @@ class Node:
     def finish(self) -> None:
         while self.router.is_dirty:
             self.step()
-        assert not any(gate.node_bytes or gate.paced_bytes for gate in self.state.gates)
+        assert not any(gate.shard_bytes or gate.paced_bytes for gate in self.state.gates.values())
 
     @property
     def is_overloaded(self) -> bool:
-        return any(gate.is_overloaded for gate in self.state.gates)
+        return any(gate.is_overloaded for gate in self.state.gates.values())
 
 
 def test_a_bulk_load_is_served_in_order() -> None:
@@ -294,18 +294,18 @@ def test_a_wrong_write_in_a_long_pipeline_gets_its_error(args: tuple) -> None:
 
 
 @pytest.mark.parametrize(
-    ("is_muted", "is_overloaded", "is_dropped"),
-    [(True, True, False), (False, False, False), (False, True, True)],
+    ("is_muted", "waited_s", "is_dropped"),
+    [(True, 2, False), (False, 0.5, False), (False, 2, True)],
 )
 def test_a_sender_that_closes_while_it_waits_loses_its_writes_only_if_it_has_given_up(
-    is_muted: bool, is_overloaded: bool, is_dropped: bool
+    is_muted: bool, waited_s: float, is_dropped: bool
 ) -> None:
     node = Node()
     node.fill()
     pushes = encoded("RPUSH", "events", VALUE) * 20
     talk = node.client(encoded("CLIENT", "REPLY", "OFF") * is_muted + pushes)
     assert talk.is_at_gate
-    node.now_s, node.state.is_overloaded = node.now_s + 2, is_overloaded
+    node.now_s += waited_s
     talk.session.client_left(0)
     talk.session.lose_socket()
     node.finish()
@@ -376,12 +376,12 @@ def test_a_short_stall_does_not_end_an_overload() -> None:
     node.router.held.add(0)
     for _ in range(3):
         node.step()
-    assert node.state.gates[True]._detector.is_overloaded
+    assert node.state.gates[0, True]._detector.is_overloaded
 
 
 def served_next(node: Node, waiting: list[Talk], count: int) -> list[Talk]:
     """Return the next `count` clients that get a whole admission, in the order of their arrival."""
-    gate, served = node.state.gates[True], []
+    gate, served = node.state.gates[0, True], []
     while len(served) < count:
         next(it for it in gate._charges if it not in gate._queue).drop_replies()
         served = [it for it in waiting if it.session.admission not in gate._queue]

@@ -1,8 +1,9 @@
-"""A read copies a large value only as its client takes it, and waits for room to do so."""
+"""A read copies a large value only as its client takes it, and waits for no other reader."""
 
 from __future__ import annotations
 
 import tracemalloc
+from itertools import cycle
 from random import Random
 
 import pytest
@@ -13,12 +14,16 @@ from support.node_group import Respond
 from support.resp import encoded
 
 from ringleader import kernels, limits
+from ringleader.runtime.base.replies import ReplyStream
 from ringleader.runtime.base.scheduler import finish
+from ringleader.runtime.base.streams import held_bytes
+from ringleader.runtime.peers.codec import PeerResponse
 from ringleader.services.store.machine.records import recording
 from ringleader.services.store.machine.store import Store
 
 LARGE = Random(1).randbytes(2 * limits.CLIENT_OUTPUT_TURN_BYTES + 5)
 MEDIUM = LARGE[: limits.STORE_STEP_BYTES + 1]
+SMALL = LARGE[:20_000]
 READS = {
     "GET s": LARGE,
     "GET m": MEDIUM,
@@ -26,6 +31,8 @@ READS = {
     "GETRANGE s 5 9": LARGE[5:10],
     "GETRANGE s 9 5": b"",
     "MGET s none m": [LARGE, None, MEDIUM],
+    "MGET" + " v none" * 120: [SMALL, None] * 120,
+    "MGET v m v": [SMALL, MEDIUM, SMALL],
     "HGET h b": LARGE,
     "HMGET h a b none": [b"1", LARGE, None],
     "HGETALL h": [b"a", b"1", b"b", LARGE, b"c", b"2"],
@@ -35,16 +42,14 @@ READS = {
 
 def fill(store: Store, tag: bytes = b"") -> None:
     store.reply_bytes_max = 2**26
-    store.data.set_all([tag + b"s", LARGE, tag + b"m", MEDIUM])
+    store.data.set_all([tag + b"s", LARGE, tag + b"m", MEDIUM, tag + b"v", SMALL])
     store.data.set_fields(tag + b"h", [b"a", b"1", b"b", LARGE, b"c", b"2"])
     store.data.push(tag + b"l", [b"first", LARGE], False)
 
 
-def node(places: int = 100) -> Talk:
-    """Return a client of a node that has room for so many long replies."""
-    talk = Talk(
-        FakeRouter(1, deferred=True), clients_bytes_max=2 * places * limits.CLIENT_STREAM_BYTES
-    )
+def node() -> Talk:
+    """Return a client of a node that has large values."""
+    talk = Talk(FakeRouter(1, deferred=True))
     fill(talk.router.stores[0])
     return talk
 
@@ -56,61 +61,41 @@ def reader(first: Talk, line: str = "GET s") -> Talk:
     return talk
 
 
-@pytest.mark.parametrize("line", READS)
+def short(line: str) -> str:
+    return line[:20]
+
+
+@pytest.mark.parametrize("line", READS, ids=short)
 def test_a_reply_shows_the_value_at_the_time_of_its_command(line: str) -> None:
-    first = node(places=1)
-    reader(first)
-    waiting = reader(first, line)
+    slow = reader(first := node(), line)
     for write in (["SETRANGE", "s", 0, "x"], ["HSET", "h", "b", LARGE[::-1]], ["FLUSHDB"]):
         first.ask(*write)
-    first.state.sessions[first.session.id + 1].close()
-    assert waiting.read() + waiting.commit() == [READS[line]]
+    assert (slow.commit() or slow.read()) == [READS[line]]
 
 
 @pytest.mark.skipif(kernels.PURE, reason="the reference shares its strings anyway")
-@pytest.mark.parametrize("line", [it for it in READS if len(str(READS[it])) > len(LARGE)])
-def test_readers_that_wait_take_no_memory(line: str) -> None:
-    reader(first := node(places=1))
+@pytest.mark.parametrize("line", [it for it in READS if held_bytes(READS[it]) > 2**21], ids=short)
+def test_a_read_copies_no_large_reply(line: str) -> None:
+    fill(store := Store())
     tracemalloc.start()
     try:
-        talks = [reader(first, line) for _ in range(20)]
-        assert tracemalloc.get_traced_memory()[1] < len(LARGE)
+        reply = store.read(line.encode().split())
+        assert tracemalloc.get_traced_memory()[1] < limits.STORE_STEP_BYTES
     finally:
         tracemalloc.stop()
-    assert max(it.session.waiting_bytes for it in talks) < 100
+    assert isinstance(reply, list | ReplyStream)
 
 
-@pytest.mark.parametrize("end", ["reads", "is closed", "is lost"])
-def test_readers_are_served_in_turn(end: str) -> None:
-    first = node(places=2)
-    talks = [reader(first) for _ in range(4)]
-    assert [it.session.has_output() for it in talks] == [True, True, False, False]
-    assert first.state.stream_room.waiting_count == 2
-    if end == "is closed":
-        talks[1].session.close()
-    else:
-        if end == "is lost":
-            talks[1].session.lose_socket()
-        talks[1].session.resume()
-        while talks[1].session.unanswered_count:
-            talks[1].session.take()
-            talks[1].session.resume()
-    assert [bool(it.woken) for it in talks[2:]] == [True, False]
-    assert [it.commit() for it in talks[2:]] == [[LARGE]] * 2
+def test_a_reply_of_up_to_a_mebibyte_is_no_stream() -> None:
+    fill(store := Store())
+    assert store.read([b"MGET", *[b"v"] * 50]) == [SMALL] * 50
 
 
-def test_a_reader_that_leaves_while_it_waits_gives_up_its_place() -> None:
-    first = node(places=1)
-    served, leaving, last = (reader(first) for _ in range(3))
-    leaving.session.close()
-    assert served.commit() == last.commit() == [LARGE]
-
-
-def test_small_requests_and_writes_do_not_wait_for_that_room() -> None:
-    first = node(places=1)
-    reader(first), reader(first)
-    assert first.ask("SET", "other", LARGE) == b"OK"
-    assert (first.line("GET m"), first.line("HGET h a")) == (MEDIUM, b"1")
+def test_a_reader_that_stalls_holds_only_a_part_of_its_reply() -> None:
+    stalled = reader(node(), "MGET" + " m" * 40)
+    stalled.session.set_blocked_output(True)
+    stalled.session.resume()
+    assert 0 < stalled.session.waiting_bytes < 2 * limits.CLIENT_OUTPUT_TURN_BYTES
 
 
 def test_scripts_and_transactions_get_the_whole_value() -> None:
@@ -124,7 +109,7 @@ def test_scripts_and_transactions_get_the_whole_value() -> None:
     assert talk.commit()[-1] == [LARGE, 1]
 
 
-@pytest.mark.parametrize("keys", [[b"m"], [b"m"] * 3, [b"m"] * 4, [b"s"]])
+@pytest.mark.parametrize("keys", [[b"v"] * 40, [b"v"] * 60, [b"m"], [b"m"] * 3, [b"m"] * 4, [b"s"]])
 def test_a_record_is_that_of_a_release_which_copies_the_value(keys: list[bytes]) -> None:
     fill(store := Store())
     copies = [store.data[key] for key in keys]
@@ -151,6 +136,27 @@ def through_a_follower(lines: list[str]) -> tuple[Cluster, Client]:
 def test_a_pipeline_of_large_reads_through_a_follower() -> None:
     cluster, client = through_a_follower(["SET other 1", *READS, "DEL s"])
     assert replies_in(client.take()) == [b"OK", *READS.values(), 1]
+    assert not any(it.router.relay.exported for it in cluster.nodes.values())
+
+
+def test_a_piece_stays_at_its_leader_while_the_link_would_drop_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    is_full, dropped, send = cycle([True, True, False]), [], Respond.__call__
+
+    def ask(respond: Respond) -> bool:
+        dropped[:] = [next(is_full)]
+        return dropped[0]
+
+    def respond(self: Respond, response: PeerResponse, client: object = 0) -> None:
+        assert not (dropped == [True] and len(response.reply) > limits.PEER_LONG_REPLY_BYTES)
+        send(self, response)
+
+    monkeypatch.setattr(Respond, "is_full", property(ask))
+    monkeypatch.setattr(Respond, "__call__", respond)
+    cluster, client = through_a_follower(["MGET s v m"])
+    assert replies_in(client.take()) == [[LARGE, SMALL, MEDIUM]]
+    assert dropped
     assert not any(it.router.relay.exported for it in cluster.nodes.values())
 
 

@@ -46,7 +46,7 @@ def cluster(level: int = 3) -> NodeGroup:
 class Client:
     def __init__(self, group: NodeGroup, name: str, **settings: Any) -> None:
         self.group = group
-        node = SimpleNamespace(name=name, level=Level(3), needs_detour=lambda name: False)
+        node = SimpleNamespace(name=name, level=Level(3), is_hidden=lambda name: False)
         state = ServerState(group[name].router, node, TABLE, **settings)
         self.session = RedisSession(state, lambda session: None)
         self.writes: list[bytes] = []

@@ -854,10 +854,10 @@ def test_a_client_that_leaves_a_gate_has_given_up_despite_its_single_replies() -
             wire(server) as second,
             wire(server) as last,
         ):
-            state, gate = server.state, server.state.gates[True]
+            state, gate = server.state, server.state.gates[0, True]
             for count, client in enumerate([first, second, last]):
                 await client.send(encoded("RPUSH", "events", bytes(5000)) * 14)
-                await until(lambda count=count: gate.node_bytes and len(gate._queue) == count)
+                await until(lambda count=count: gate.shard_bytes and len(gate._queue) == count)
             await asyncio.sleep(CLIENT_GIVE_UP_SECONDS + 0.05)
             # The gate stays full, as if further clients took the room that becomes free.
             gate._admit_queued = lambda: None
@@ -865,7 +865,6 @@ def test_a_client_that_leaves_a_gate_has_given_up_despite_its_single_replies() -
             await until(lambda: router.begun_count == 15)
             router.commit()
             assert await last.line() == b":15\r\n"
-            state.is_overloaded = True
             await last.close()
             await until(lambda: len(server.connections) == 2, seconds=5)
             assert state.dropped_commands == 13

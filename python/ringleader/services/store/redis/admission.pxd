@@ -24,6 +24,7 @@ cdef class Admission:
     cdef readonly int64_t backlog_bytes, in_flight_count
     cdef object _chunks, _origin, _wake, _reservation
     cdef int64_t _buffered_bytes, _queued_bytes, _command_bytes, _covered_bytes, _write_bytes
+    cdef object _database
     cdef tuple _write_shards
     cdef set _passed
     cdef dict _begun

@@ -21,6 +21,7 @@ more than `CLIENT_SHORT_BYTES` of its commands are outstanding.
     ADMITTED, COVERED   it first lacks room for replies, and becomes *paced*    OPEN
     ADMITTED            a hold begins, or a slow read does                      COVERED
     ADMITTED, COVERED   later input is parsed, or a write may not continue      OPEN
+    any                 the connection selects another database                 OPEN
     any                 no input is left, or the command or the output blocks   OPEN
 
 A connection stays paced until it leaves the gate by the last row. While it is ADMITTED or COVERED,
@@ -44,7 +45,7 @@ or it has encoded enough for one write. And its socket is not read while it `is_
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
 from ringleader.limits import (
@@ -72,7 +73,7 @@ COVERED: Final = "COVERED"
 class SharedLimits(Protocol):
     """The part of the `ServerState` that decides about admission."""
 
-    gates: tuple[Gate, Gate]
+    gates: Mapping[tuple[int, bool], Gate]
     reply_pool: ReplyPool
     turn: TurnBudget
     users: Users
@@ -106,6 +107,7 @@ class Admission:
         "_chunks",
         "_command_bytes",
         "_covered_bytes",
+        "_database",
         "_gate",
         "_is_paced",
         "_origin",
@@ -146,6 +148,7 @@ class Admission:
         self._buffered_bytes = self._queued_bytes = 0
         #: The average size of the commands that were parsed last.
         self._command_bytes = 1
+        self._database = 0
         #: The gate that was asked last, until the connection is idle.
         self._gate: Gate | None = None
         #: The unparsed input that the admission covers.
@@ -230,7 +233,7 @@ class Admission:
         self._end_admission()
         if self.state is ADMITTED:  # that has made room, and its place in the queue was the first
             return True
-        gate = self._shared.gates[self._outstanding_bytes() > CLIENT_LONG_BYTES]
+        gate = self._shared.gates[self._database, self._outstanding_bytes() > CLIENT_LONG_BYTES]
         if self._gate is not None and self._gate is not gate:
             self._gate.leave(self)
         self._gate = gate
@@ -281,6 +284,13 @@ class Admission:
             before = self._begun.get(shards)
             size += count * self._gate.command_bytes
             self._begun[shards] = (size if before is None else size + before[0]), slot
+
+    def note_database(self, database: int) -> None:
+        """Note the database of the following commands, whose gates they must ask."""
+        if database != self._database:
+            self._database = database
+            self._passed.clear()
+            self._leave_gate()
 
     def note_slow_read(self) -> None:
         """Note a read that may take long, so that the admitted input may not begin soon."""
@@ -334,7 +344,7 @@ class Admission:
         self.replies.end_pipeline()
         self._begun.clear()
         self._leave_gate()
-        for gate in self._shared.gates:
+        for gate in self._shared.gates.values():
             gate.release_all(self)
 
     def update(
@@ -383,10 +393,6 @@ class Admission:
         """Return whether the next command waits for an admission."""
         return self.state is WAITING
 
-    def held_behind(self) -> Iterable[int]:
-        """See `gate.Applicant`."""
-        return self._origin.series if self._origin.held else ()
-
     def keep_room(self, size: int) -> None:
         """See `gate.Applicant`."""
         if self.state is COVERED:
@@ -434,7 +440,8 @@ class Admission:
             if not self.in_flight_count:
                 self._gate = None
         elif self.state is WAITING:
-            if gate is not self._shared.gates[self._outstanding_bytes() > CLIENT_LONG_BYTES]:
+            is_long = self._outstanding_bytes() > CLIENT_LONG_BYTES
+            if gate is not self._shared.gates[self._database, is_long]:
                 self._leave_gate()
         elif self.state is OPEN:
             self._release_reservation()

@@ -134,8 +134,8 @@ class ClusterInfo(Protocol):
     def why_unready(self, database: int) -> list[str]:
         """Return why the clients of a database should use another node, or []."""
 
-    def needs_detour(self, name: str) -> bool:
-        """Return whether some node reaches the node `name` only through others."""
+    def is_hidden(self, name: str) -> bool:
+        """Return whether clients must not be sent to another node (`views.is_hidden`)."""
 
     def nodes(self) -> tuple[NodeView, ...]:
         """Return the cluster's nodes as this node sees them now."""

@@ -1,18 +1,15 @@
-"""Lets pipelines of writes wait, while their shard or their node has enough bytes in flight.
+"""Lets pipelines of writes wait, while their shard has enough bytes in flight.
 
 A node parses far faster than a shard commits. If it began all that a bulk load sends, the commands
 would time out in the shard's queue. So a pipeline needs an *admission* (`admission.py`).
 
-1. A write waits only while a shard that it goes to has its limit in flight, or the node has.
+1. A write waits only while a shard that it goes to has its limit in flight.
 2. A write counts for its shard from its beginning until it has a reply, even if that reply cannot
    be sent yet. Admitted input counts too, but only while nothing but the CPU holds it up.
-3. The node's limit is twice that of a shard, and no shard counts towards it with more than its own
-   limit. So one slow shard does not hold up the others.
-4. A shard is *stalled* while it has no leader, or a script holds it. Whatever waits for a stalled
-   shard counts only for that shard, and not for the node. That includes transactions across shards.
-5. A pipeline is *paced* once it has had to wait for room for its replies (`flow.py`), as one of
+3. Each database has gates of its own, so its queue and its order depend on no other database.
+4. A pipeline is *paced* once it has had to wait for room for its replies (`flow.py`), as one of
    scripts does. It has little in flight, so all pipelines of a peak would be admitted, and all
-   would end late. So its admitted input has the same limits once more, for which only other paced
+   would end late. So its admitted input has the same limit once more, for which only other paced
    pipelines wait.
 
 Connections are admitted in the order of their arrival. A client that hears nothing for seconds
@@ -29,7 +26,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeAlias, final
 
@@ -56,9 +53,6 @@ class Applicant(Protocol):
 
     in_flight_count: int
 
-    def held_behind(self) -> Iterable[int]:
-        """Return the shards for whose replies the router holds this connection's commands back."""
-
     def keep_room(self, size: int) -> None:
         """Note that so many bytes were answered, and charge them again if more follows at once."""
 
@@ -71,15 +65,13 @@ class Charge:
     """Bytes of one connection that count at a gate.
 
     Attributes:
-        shards: where the bytes go.
-        counted: the shards for which they count, in equal parts.
+        shards: where the bytes go. They count for each in equal parts.
         is_paced: True for the input of a paced pipeline, which is not in flight.
     """
 
     gate: Gate
     applicant: Applicant
     shards: Shards
-    counted: Shards
     size: int
     is_paced: bool
 
@@ -94,29 +86,21 @@ class Gate:
 
     Args:
         bytes_max: the limit of each shard.
-        may_be_stalled: returns whether a shard has no leader, or has lately said that it is busy.
 
     Attributes:
         command_bytes: the work for one command, which counts in addition to its size.
         shard_bytes: the bytes that count for each shard.
-        node_bytes: the bytes that count for the node.
         paced_bytes: the admitted input of paced pipelines for each shard.
         overloaded_s: when the queue was last seen to keep growing.
     """
 
-    def __init__(
-        self, bytes_max: int, now_s: Callable[[], float], may_be_stalled: Callable[[int], bool]
-    ) -> None:
-        self._bytes_max, self._now_s, self._may_be_stalled = bytes_max, now_s, may_be_stalled
+    def __init__(self, bytes_max: int, now_s: Callable[[], float]) -> None:
+        self._bytes_max, self._now_s = bytes_max, now_s
         self.command_bytes = bytes_max // CLIENTS_FLIGHT_COMMANDS
         self.shard_bytes: dict[int, int] = {}
-        self.node_bytes = 0
         self.paced_bytes: dict[int, int] = {}
         self.overloaded_s = -math.inf
         self._charges: dict[Applicant, dict[Charge, None]] = {}
-        #: The shards that the last `poll` found stalled, and those that have answered since.
-        self._stalled: set[int] = set()
-        self._answering: set[int] = set()
         #: Since when each connection waits, and for what; oldest first.
         self._queue: OrderedDict[Applicant, tuple[float, _Wish]] = OrderedDict()
         #: How many of them wait for the same.
@@ -134,9 +118,7 @@ class Gate:
         self, applicant: Applicant, shards: Shards, size: int, is_paced: bool = False
     ) -> Charge:
         """Count bytes of a connection until they are released."""
-        charge = Charge(self, applicant, shards, shards, size, is_paced)
-        if self._stalled:
-            charge.counted = self._counted(charge)
+        charge = Charge(self, applicant, shards, size, is_paced)
         self._charges.setdefault(applicant, {})[charge] = None
         self._count(charge, 1)
         return charge
@@ -157,7 +139,6 @@ class Gate:
             if not own:
                 del self._charges[charge.applicant]
             if is_answered:
-                self._answering.update(charge.shards)
                 charge.applicant.keep_room(charge.size)
             self._count(charge, -1)
             self._admit_queued()
@@ -169,58 +150,26 @@ class Gate:
 
     def _count(self, charge: Charge, sign: int) -> None:
         """Add a charge to the sums, or subtract it."""
-        most, part = self._bytes_max, sign * (charge.size // len(charge.counted))
+        part = sign * (charge.size // len(charge.shards))
         sums = self.paced_bytes if charge.is_paced else self.shard_bytes
-        for shard in charge.counted:
-            before = sums.pop(shard, 0)
-            if after := before + part:
+        for shard in charge.shards:
+            if after := sums.pop(shard, 0) + part:
                 sums[shard] = after
-            if not charge.is_paced and shard not in self._stalled:
-                is_below = before <= most and after <= most  # which saves two calls
-                self.node_bytes += part if is_below else min(after, most) - min(before, most)
-
-    def _counted(self, charge: Charge) -> Shards:
-        """Return the stalled shards that a charge waits for, or else its own."""
-        shards = {*charge.shards, *charge.applicant.held_behind()}
-        if charge.is_paced:  # it waits for the replies to all writes of its connection
-            shards.update(*[it.shards for it in self._charges.get(charge.applicant, ())])
-        awaited = self._stalled & shards
-        return tuple(awaited) or charge.shards
-
-    def _follow_stalls(self) -> None:
-        """Find the stalled shards, and count all charges anew if there are any, or were."""
-        used = set(self.shard_bytes).union(
-            *[shards for shards, _ in self._wanted], *[it.held_behind() for it in self._charges]
-        )
-        # An overloaded leader says that it is busy too, but it goes on answering.
-        stalled = set(filter(self._may_be_stalled, used - self._answering))
-        self._answering.clear()
-        if stalled or self._stalled:
-            self._stalled, self.shard_bytes, self.node_bytes = stalled, {}, 0
-            self.paced_bytes = {}
-            for own in self._charges.values():
-                for charge in own:
-                    charge.counted = self._counted(charge)
-                    self._count(charge, 1)
 
     def _has_room(self, shards: Shards, factor: int = 1) -> bool:
-        """Return whether these shards and the node have less than `factor` times their limits."""
+        """Return whether each of these shards has less than `factor` times its limit."""
         most = factor * self._bytes_max
-        for shard in shards:
+        for shard in shards:  # noqa: SIM110 (a generator would cost calls for each write)
             if self.shard_bytes.get(shard, 0) >= most:
                 return False
-        return self.node_bytes < 2 * most
+        return True
 
     def _can_grant(self, wish: _Wish) -> bool:
         """Return whether there is room for a whole admission."""
         shards, is_paced = wish
-        if not is_paced:
-            return self._has_room(shards)
-        most, sums = self._bytes_max, self.paced_bytes
-        if any(sums.get(it, 0) >= most for it in shards):
+        if is_paced and any(self.paced_bytes.get(it, 0) >= self._bytes_max for it in shards):
             return False
-        node_bytes = sum(min(sums[it], most) for it in sums.keys() - self._stalled)
-        return node_bytes < 2 * most and self._has_room(shards)
+        return self._has_room(shards)
 
     def _is_alone(self, applicant: Applicant) -> bool:
         """Return whether no other connection is here. A lone pipeline has only its own limits."""
@@ -253,7 +202,7 @@ class Gate:
             self._want(before, -1)
         else:
             since_s = self._now_s()
-            self._queued_count += self._stalled.isdisjoint(shards)
+            self._queued_count += 1
         self._queue[applicant] = since_s, wish
         self._want(wish, 1)
         return False
@@ -261,7 +210,7 @@ class Gate:
     def lets_continue(self, applicant: Applicant, shards: Shards) -> bool:
         """Return whether an admitted pipeline may go on with a write to these shards.
 
-        It may up to twice the limits. Pipelines that took turns at each limit would all end late.
+        It may up to twice the limit. Pipelines that took turns at the limit would all end late.
         """
         return self._has_room(shards, 2) or self._is_alone(applicant)
 
@@ -281,21 +230,18 @@ class Gate:
         self._is_lifo = self.is_overloaded
 
     def poll(self) -> None:
-        """Watch the shards and the queue. Call this several times a second."""
-        now_s = self._now_s()
-        self._follow_stalls()
+        """Watch the queue. Call this several times a second."""
+        now_s, queue = self._now_s(), self._queue
         self._is_lifo &= self.is_overloaded
-        # To wait for a stalled shard is no overload, and one command would get no reply either.
-        stalled, queue = self._stalled, self._queue.items()
-        waits = {it: now_s - since_s for it, (since_s, (to, _)) in queue if stalled.isdisjoint(to)}
-        self._due = OrderedDict.fromkeys(filter(waits.__contains__, self._due))
         silence_s = CLIENT_GIVE_UP_SECONDS  # a longer one may make a client give up
-        if not self._due and now_s - self._due_served_s > silence_s:
-            self._due = OrderedDict.fromkeys(it for it in waits if waits[it] > silence_s)
+        if now_s - self._due_served_s > silence_s:
+            # A shard that answers nothing never ends its round, and must not delay the others'.
+            unfinished = {queue[it][1] for it in self._due}
+            for applicant, (since_s, wish) in queue.items():
+                if now_s - since_s > silence_s and wish not in unfinished:
+                    self._due[applicant] = None
         self._admit_queued()
-        if self._queue and not waits:
-            return  # a short stall must not end an overload
-        wait_s = next((waits[it] for it in waits if it in self._queue), 0.0)
+        wait_s = next((now_s - since_s for since_s, _ in queue.values()), 0.0)
         self._detector.note(Sample(now_s, self._queued_count, self._dequeued_count), wait_s)
         if self._detector.is_overloaded and wait_s > OVERLOAD_TARGET_S:
             self.overloaded_s = now_s
@@ -303,7 +249,7 @@ class Gate:
     def _admit_queued(self) -> None:
         """Admit connections while any of them has room."""
         queue = self._queue
-        while queue and self._has_room(()):
+        while queue:
             if not (free := {it for it in self._wanted if self._has_room(it[0])}):
                 return
             if due := next((it for it in self._due if queue[it][1] in free), None):

@@ -1,7 +1,7 @@
 """Sends a long reply to a Redis client in pieces, so that it blocks no other client.
 
-A stream takes memory only while it is sent, and then about `CLIENT_STREAM_BYTES`. So a node sends
-only as many as it has room for, and the others wait in the order of their arrival.
+A stream takes memory only while it is sent: what one turn encodes, and what waits for the socket.
+No reply waits for another one. If all together hold too much, `memory_limiter.py` closes clients.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Generator, Iterator
 from functools import partial
-from typing import Any, Protocol, TypeAlias, final
+from typing import Protocol, TypeAlias, final
 
 from ringleader.limits import (
     CLIENT_OUTPUT_PAUSE_BYTES,
@@ -17,7 +17,7 @@ from ringleader.limits import (
     STREAM_PIECE_BYTES,
 )
 from ringleader.runtime.base.replies import Reply, ReplyStream, encoded
-from ringleader.runtime.base.scheduler import DeferredReply, Semaphore
+from ringleader.runtime.base.scheduler import DeferredReply
 from ringleader.runtime.base.streams import (
     StoredString,
     bytes_of,
@@ -41,7 +41,6 @@ class ReplyContext(Protocol):
     turn: TurnBudget
     output_bytes_max: int
     errors_count: int
-    stream_room: Semaphore
 
 
 class LongReplyOwner(CommandSender, SlotOwner, Protocol):
@@ -98,7 +97,7 @@ class LongReply:
         return waiter
 
     def close(self) -> None:
-        """Give up the rest of the reply, and its room."""
+        """Give up the rest of the reply."""
         self._pieces.close()
 
     def _wake(self, waiter: ReplySlot) -> None:
@@ -118,7 +117,6 @@ def _pieces(
     state = session.state
     held: deque[_Part] = deque()
     total = stored = 0
-    has_streams = False
     for part in parts:
         if isinstance(part, list):
             size = sum(map(len, part))
@@ -129,7 +127,6 @@ def _pieces(
             stored += (size := len(part))
         else:
             held.append((part, size := held_bytes(part)))
-            has_streams = True
         total += size
         yield None
     # The slack lets values that add up to the limit pass with their framing.
@@ -138,15 +135,6 @@ def _pieces(
         yield encoded(too_large(total, state.output_bytes_max), protocol)
         return
     session.long_reply_bytes = total - stored
-    pieces = _sending(session, held, protocol)
-    needs_room = has_streams or stored > CLIENT_OUTPUT_TURN_BYTES  # less is written at once
-    yield from state.stream_room.holding(pieces) if needs_room else pieces
-
-
-def _sending(
-    session: LongReplyOwner, held: deque[_Part], protocol: int
-) -> Generator[Any, None, None]:
-    """Yield the pieces of these parts, and release each part after its last piece."""
     while held:
         part, size = held.popleft()
         yield from in_pieces(part) if isinstance(part, list) else bytes_of(part, protocol)

@@ -13,7 +13,7 @@ Only database 0 has slots, so a connection in another database is never redirect
 
 As in Redis, all commands with a key of that shard are redirected, not only the first: the later
 ones of a pipeline would overtake it. READONLY reads are not redirected. Nobody is sent to a node
-that needs a detour, because the client may not reach it either.
+that stops or needs a detour, because the client may not reach it.
 
 A client on a second port is sent to the other node's second port, if it has one. Every main port
 lists all keys of the cluster, so a client that scanned two main ports would see each key twice.
@@ -41,8 +41,8 @@ class PortRedirects:
         addresses: the addresses of the other nodes, by name.
     """
 
-    def __init__(self, router: CommandRouter, needs_detour: Callable[[str], bool]) -> None:
-        self._router, self._needs_detour = router, needs_detour
+    def __init__(self, router: CommandRouter, is_hidden: Callable[[str], bool]) -> None:
+        self._router, self._is_hidden = router, is_hidden
         self.shards: dict[int, str] = {}
         self.addresses: dict[str, str] = {}
 
@@ -78,7 +78,7 @@ class PortRedirects:
         leader = self._router.known_leader(number)
         if leader not in self.addresses or self.shards[number] not in (leader, ""):
             return None
-        return None if self._needs_detour(leader) else f"MOVED {slot} {self.addresses[leader]}"
+        return None if self._is_hidden(leader) else f"MOVED {slot} {self.addresses[leader]}"
 
 
 class Redirects:
@@ -90,10 +90,10 @@ class Redirects:
         name: str,
         router: CommandRouter,
         clock_s: Callable[[], float],
-        needs_detour: Callable[[str], bool],
+        is_hidden: Callable[[str], bool],
     ) -> None:
-        self.first = PortRedirects(router, needs_detour)
-        self.second = PortRedirects(router, needs_detour)
+        self.first = PortRedirects(router, is_hidden)
+        self.second = PortRedirects(router, is_hidden)
         self._name = name
         self._clock_s = clock_s
         self._mode = "never"

@@ -321,7 +321,8 @@ class RedisServer:
         An overloaded gate serves the newest pipelines, which must not grow old in the kernel.
         """
         is_crowded = len(self.state.unauthenticated) >= self.settings.unauthenticated_max // 2
-        has_room = self.waiting.has_room() or any(gate.is_overloaded for gate in self.state.gates)
+        gates = self.state.gates.values()
+        has_room = self.waiting.has_room() or any(gate.is_overloaded for gate in gates)
         return has_room and not is_crowded
 
     def _drops(self, sock: socket.socket) -> bool:

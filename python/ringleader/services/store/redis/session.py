@@ -589,7 +589,7 @@ class RedisSession:
             self.receipts.end()
 
     def _drop_long_reply(self) -> None:
-        """Free the room of a reply that is partly sent, and let its leader forget the rest."""
+        """Free a reply that is partly sent, and let its leader forget the rest."""
         if self._long_reply is not None:
             self._long_reply.close()
         self._long_reply = self._long_rest = None
@@ -607,19 +607,18 @@ class RedisSession:
         """Note that the client has closed its socket, which was read since `read_since_s`.
         It has waited for at least `known_s`.
 
-        A client that has waited in vain for an overloaded node or a stalled shard will send its
-        commands again, so those that have not begun are dropped. Any other client is served.
+        A client that has waited in vain will send its commands again, so those that have not begun
+        are dropped. A sender that closes at once, or that wants no replies, is served.
         """
         if not (self.unanswered_count and self.replying) or self._ending:
             return
-        state, router = self.state, self.state.router
+        state = self.state
         waited_s = self._clock_s() - max(self.last_s, read_since_s)
-        if max(known_s, waited_s - router.unpolled_s) < CLIENT_GIVE_UP_SECONDS:
+        if max(known_s, waited_s - state.router.unpolled_s) < CLIENT_GIVE_UP_SECONDS:
             return
         if self.blocker is None:
             state.blocking.redelivery.note_failure(self.database)
-        if state.is_overloaded or router.has_stalled(self.database, waited_s):
-            self.give_up()
+        self.give_up()
 
     def give_up(self) -> None:
         """Drop and count the commands that have not begun, here and on their leaders."""
@@ -704,6 +703,7 @@ class RedisSession:
         """Send later commands to a database, which need not exist yet."""
         router = self.state.router
         self.database = database
+        self.admission.note_database(database)
         self.state.blocking.redelivery.note_client(database)
         if database:
             self.shards = table_of(router.shard_of_database.get(database, NO_SHARD))

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import time
 import zlib
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
 from ringleader._internal import features
 from ringleader.limits import (
     CLIENT_OUTPUT_BYTES_MAX,
-    CLIENT_STREAM_BYTES,
     CLIENT_UNANSWERED_MAX,
     CLIENT_WARNING_SECONDS,
     CLIENTS_BYTES_MAX,
@@ -123,9 +124,8 @@ class ServerState(Generic[S]):
         dropped_commands: the received commands that were not executed, and got no error either.
         held_bytes: memory held for all clients, as of the last check.
         reply_pool: bounds the replies in flight of all connections together.
-        stream_room: bounds the long replies that are sent at once (`long_reply.py`).
-        gates: bound the writes in flight. The first is for short pipelines and the second for long
-            ones, so that an application does not queue behind a bulk load.
+        gates: bound the writes in flight, by their database and whether their pipeline is long. So
+            an application does not queue behind a bulk load.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
             (`commands.cluster`), or 0.
     """
@@ -169,7 +169,7 @@ class ServerState(Generic[S]):
         self.idle_s_max = idle_s_max
         self.port = port
         self.second_port = 0
-        self.redirects = Redirects(cluster.name, router, clock_s, cluster.needs_detour)
+        self.redirects = Redirects(cluster.name, router, clock_s, cluster.is_hidden)
         self.turn = turn if turn is not None else TurnBudget()
         self.clock_s = clock_s
         self._warn = warn
@@ -208,7 +208,6 @@ class ServerState(Generic[S]):
         self.stable_shards: set[int] = set()
         self.held_bytes = 0
         self.reply_pool = ReplyPool()
-        self.stream_room = Semaphore(max(1, clients_bytes_max // 2 // CLIENT_STREAM_BYTES))
         self.make_gates(gate_bytes_max)
         self.stats = stats.CommandStats(table, clock_s, stopwatch_s)
         self.key_counts = KeyCounts()
@@ -218,9 +217,9 @@ class ServerState(Generic[S]):
         self._last_id = zlib.crc32(cluster.name.encode()) << 20 if node.links else 0
 
     def make_gates(self, bytes_max: int) -> None:
-        """Create the two gates, with this limit for each shard."""
-        arguments = bytes_max, self.router.clock.now_s, self.router.may_be_stalled
-        self.gates = Gate(*arguments), Gate(*arguments)
+        """Let each gate be created at its first use, with this limit for each shard."""
+        make = partial(Gate, bytes_max, self.router.clock.now_s)
+        self.gates: Mapping[tuple[int, bool], Gate] = defaultdict(make)
 
     def warn_rarely(self, event: str, **fields: object) -> None:
         """Log a warning, unless the same event was logged a short time ago."""

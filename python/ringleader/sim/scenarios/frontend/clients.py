@@ -85,7 +85,7 @@ class Connection(asyncio.Protocol, Generic[C]):
     errors: tuple[str, ...] = ("UNCERTAIN", "CLUSTERDOWN", "TRYAGAIN")
 
     def __init__(self, node: Computer, database: int) -> None:
-        self.node = node
+        self.node, self.database = node, database
         self.checker = node.site.checker
         self.process = node.process
         self.calls: list[C] = []

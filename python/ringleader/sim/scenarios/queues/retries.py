@@ -28,8 +28,6 @@ ATTEMPTS: Final = 3
 PEAK_US: Final = range(2 * SECOND, 6 * SECOND, SECOND // 50)
 #: A call that has just begun when its client gives up still takes this long, beside the network.
 BEGUN_US: Final = SECOND // 4
-#: The time until an overload is known. A client that gives up before then is still served.
-UNKNOWN_US: Final = range(PEAK_US.start, PEAK_US.start + 5 * SECOND // 2)
 _KINDS: Final = (Kind.PUSH, Kind.PUSH, Kind.TRANSACTION, Kind.SCRIPT, Kind.SCRIPT_IN_TRANSACTION)
 
 
@@ -150,7 +148,5 @@ class RetryScenario(QueueScenario):
         history.check(calls)
         for call, left_us in self.clients.timed_out.items() if self._is_calm else ():
             at = history.pushes.get(call.name)
-            if left_us - self.clients.began_us in UNKNOWN_US:
-                continue
             if at is not None and history.times_us[at + 1] > left_us + BEGUN_US:
                 self.checker.violate(23, f"{call} begins after its client has given up")
