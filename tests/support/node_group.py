@@ -167,7 +167,7 @@ class Node:
     def silent(self, peer: str) -> bool:
         return not self.connected(peer)
 
-    def needs_detour(self, peer: str) -> bool:
+    def is_hidden(self, peer: str) -> bool:
         return False
 
     def rtt_ms(self, peer: str) -> float | None:

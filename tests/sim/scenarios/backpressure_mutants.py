@@ -14,11 +14,6 @@ from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios import backpressure
 
 GATE, ADMISSION = "services/store/redis/gate.py", "services/store/redis/admission.py"
-#: A limit for all shards together, of which the shards of database 0 notice nothing.
-_SHARED_LIMIT = """\
-is_full = sum(self.shard_bytes.values()) >= 2 * self._bytes_max
-        return self._has_room(shards) and not (is_full and shards[0] >= 4)
-"""
 
 
 def settings(seed: int, faults: str = "none") -> Settings:
@@ -45,11 +40,7 @@ MUTANTS = {
         "if self.is_at_barrier or not self.may_begin(self.in_flight_count, 0):",
         "if False:",
     ),
-    "all-databases-share-a-limit": Mutant(
-        changes_in(GATE, ("return self._has_room(shards)\n", _SHARED_LIMIT))
-        + changes_in(ADMISSION, ("self._database = database", "pass")),
-        frozenset([24]),
-    ),
+    "all-databases-share-a-limit": _mutant(ADMISSION, "self._database = database", "pass"),
     "all-writes-wait-for-paced-input": _mutant(GATE, "if is_paced and any(", "if any("),
     "answered-write-still-counts": _mutant(
         GATE, "self.gate.release(self, is_answered=True)", "pass"

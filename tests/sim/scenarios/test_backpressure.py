@@ -1,4 +1,4 @@
-"""A write waits only for its own shard, whatever other shards and databases wait for."""
+"""A write waits only for its own shard or database, whatever other databases wait for."""
 
 from __future__ import annotations
 

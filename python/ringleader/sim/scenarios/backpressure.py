@@ -243,10 +243,14 @@ class WatchedProcess(RedisProcess):
         super().poll()
         own = [it for it in self._clients.connections if it.process is self and it.is_open]
         loads = self._loads(own)
+        shards = self.state.router.slot_shards
+        total_bytes = sum(min(loads[it], LIMIT_BYTES) for it in shards)
         polls, self._polls = self._polls, {}
         for write in filter(None, map(self._waiting_write, own)):
             if max(loads[it] for it in self._shards(write)) >= SLACK * LIMIT_BYTES:
                 self.checker.coverage["waits for a shard"] += 1
+            elif not write.database and total_bytes >= SLACK * 2 * LIMIT_BYTES:
+                self.checker.coverage["waits for database 0"] += 1
             elif write.may_be_paced and self._has_enough_paced(own, write):
                 self.checker.coverage["waits for paced pipelines"] += 1
             elif polls.get(write, 0) < POLLS_MAX:
@@ -323,5 +327,5 @@ class BackpressureScenario(RedisScenario):
         )
         for node in self.site.running():
             for gate in node.process.state.gates.values():
-                if sums := gate.shard_bytes or gate.paced_bytes:
+                if (sums := gate.shard_bytes or gate.paced_bytes) or gate.total_bytes:
                     self.checker.violate(24, f"{node.id} is idle, but counts {sums}")

@@ -60,6 +60,12 @@ def test_the_bytes_of_a_linked_request_and_of_its_record_stay_the_same() -> None
     )
 
 
+def without_streams(reply: object) -> object:
+    if type(reply) is list:
+        return [*map(without_streams, reply)]
+    return reply.whole() if isinstance(reply, ReplyStream) else reply
+
+
 def many(count: int) -> list[bytes]:
     return [b"%d" % n for n in range(count)]
 
@@ -84,10 +90,7 @@ def test_no_local_setting_affects_a_record(
     stores[1].answering = False
     first, _, streamed = (run(store, OPEN, fill, request) for store in stores)
     assert len({store.snapshot() for store in stores}) == 1
-    first, streamed = (
-        [[it.whole() if isinstance(it, ReplyStream) else it for it in reply[0]]]
-        for reply in (first, streamed)
-    )
+    first, streamed = map(without_streams, (first, streamed))
     assert streamed == first
     restored = Store()
     restored.restore(BytesSource(stores[1].snapshot()))

@@ -78,14 +78,25 @@ def test_a_write_waits_until_its_shard_has_room() -> None:
     assert (client.admission.state, len(client.wakes)) == ("ADMITTED", 1)
     client.write().resolve("OK")
     assert client.update(has_more=False) == "OPEN"
-    assert not node.long.shard_bytes
+    assert (node.long.shard_bytes, node.long.total_bytes) == ({}, 0)
 
 
-def test_full_shards_keep_out_only_the_writes_that_go_to_them() -> None:
+def test_no_shard_alone_fills_its_database_but_two_do() -> None:
     node = Node()
-    for shard in range(8):
-        node.writing(shard, size=10 * LIMIT)
-    assert [node.has_room(0), node.has_room(8), node.has_room(0, 8)] == [False, True, False]
+    node.writing(0, size=10 * LIMIT)
+    assert [node.has_room(0), node.has_room(1), node.has_room(0, 1)] == [False, True, False]
+    slot = node.writing(1)
+    assert not node.has_room(2)
+    slot.resolve("OK")
+    assert node.has_room(2)
+
+
+def test_a_full_database_keeps_no_write_out_of_another() -> None:
+    node = Node()
+    node.writing(0), node.writing(1)
+    bystander = Client(node)
+    bystander.admission.note_database(1)
+    assert bystander.write((5,))
 
 
 def test_a_pipeline_that_selects_another_database_asks_the_gate_of_that() -> None:

@@ -1,12 +1,14 @@
-"""Lets pipelines of writes wait, while their shard has enough bytes in flight.
+"""Lets pipelines of writes wait, while their shard or their database has enough bytes in flight.
 
 A node parses far faster than a shard commits. If it began all that a bulk load sends, the commands
 would time out in the shard's queue. So a pipeline needs an *admission* (`admission.py`).
 
-1. A write waits only while a shard that it goes to has its limit in flight.
+1. A write waits only while a shard that it goes to has its limit in flight, or its database has.
 2. A write counts for its shard from its beginning until it has a reply, even if that reply cannot
    be sent yet. Admitted input counts too, but only while nothing but the CPU holds it up.
-3. Each database has gates of its own, so its queue and its order depend on no other database.
+3. Each database has gates of its own, so its room and its queue depend on no other database. Its
+   limit is twice that of a shard, and no shard counts towards it with more than its own limit. So
+   one slow shard does not hold up the others.
 4. A pipeline is *paced* once it has had to wait for room for its replies (`flow.py`), as one of
    scripts does. It has little in flight, so all pipelines of a peak would be admitted, and all
    would end late. So its admitted input has the same limit once more, for which only other paced
@@ -90,6 +92,7 @@ class Gate:
     Attributes:
         command_bytes: the work for one command, which counts in addition to its size.
         shard_bytes: the bytes that count for each shard.
+        total_bytes: the bytes that count for the database.
         paced_bytes: the admitted input of paced pipelines for each shard.
         overloaded_s: when the queue was last seen to keep growing.
     """
@@ -98,6 +101,7 @@ class Gate:
         self._bytes_max, self._now_s = bytes_max, now_s
         self.command_bytes = bytes_max // CLIENTS_FLIGHT_COMMANDS
         self.shard_bytes: dict[int, int] = {}
+        self.total_bytes = 0
         self.paced_bytes: dict[int, int] = {}
         self.overloaded_s = -math.inf
         self._charges: dict[Applicant, dict[Charge, None]] = {}
@@ -150,19 +154,23 @@ class Gate:
 
     def _count(self, charge: Charge, sign: int) -> None:
         """Add a charge to the sums, or subtract it."""
-        part = sign * (charge.size // len(charge.shards))
+        most, part = self._bytes_max, sign * (charge.size // len(charge.shards))
         sums = self.paced_bytes if charge.is_paced else self.shard_bytes
         for shard in charge.shards:
-            if after := sums.pop(shard, 0) + part:
+            before = sums.pop(shard, 0)
+            if after := before + part:
                 sums[shard] = after
+            if not charge.is_paced:
+                is_below = before <= most and after <= most  # which saves two calls
+                self.total_bytes += part if is_below else min(after, most) - min(before, most)
 
     def _has_room(self, shards: Shards, factor: int = 1) -> bool:
-        """Return whether each of these shards has less than `factor` times its limit."""
+        """Return whether these shards and the database are below `factor` times their limits."""
         most = factor * self._bytes_max
-        for shard in shards:  # noqa: SIM110 (a generator would cost calls for each write)
+        for shard in shards:
             if self.shard_bytes.get(shard, 0) >= most:
                 return False
-        return True
+        return self.total_bytes < 2 * most
 
     def _can_grant(self, wish: _Wish) -> bool:
         """Return whether there is room for a whole admission."""
@@ -210,7 +218,7 @@ class Gate:
     def lets_continue(self, applicant: Applicant, shards: Shards) -> bool:
         """Return whether an admitted pipeline may go on with a write to these shards.
 
-        It may up to twice the limit. Pipelines that took turns at the limit would all end late.
+        It may up to twice the limits. Pipelines that took turns at each limit would all end late.
         """
         return self._has_room(shards, 2) or self._is_alone(applicant)
 
@@ -249,7 +257,7 @@ class Gate:
     def _admit_queued(self) -> None:
         """Admit connections while any of them has room."""
         queue = self._queue
-        while queue:
+        while queue and self._has_room(()):
             if not (free := {it for it in self._wanted if self._has_room(it[0])}):
                 return
             if due := next((it for it in self._due if queue[it][1] in free), None):
