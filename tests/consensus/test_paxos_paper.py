@@ -48,6 +48,7 @@ from ringleader.consensus.paxos.messages import (
     SnapshotPart,
     TimeoutNow,
 )
+from ringleader.consensus.paxos.promises import AFTER_SLOT
 from ringleader.consensus.quorum import Flexible
 from ringleader.consensus.ready import HardState
 from ringleader.errors import (
@@ -111,8 +112,8 @@ def test_phase_1_asks_all_acceptors() -> None:
     core = paxos(accepted=[b(1, 2)] * 3, commit=2)
     core.campaign()
     assert work(core) == [
-        Prepare(1, 2, b(2, 1), 2, core.attempt),
-        Prepare(1, 3, b(2, 1), 2, core.attempt),
+        Prepare(1, 2, b(2, 1), 2, AFTER_SLOT),
+        Prepare(1, 3, b(2, 1), 2, AFTER_SLOT),
     ]
     assert (core.role, core.term, core.vote) == ("candidate", b(2, 1), 1)
 

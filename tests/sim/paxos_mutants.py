@@ -20,9 +20,11 @@ from sim.mutation import row as _mutant
 from support.injection import changes_in as _in
 from support.mutants import Mutant
 
-from ringleader.sim.profiles import MS, SECOND, Faults, NetworkFaults
+from ringleader.sim.profiles import FAULTS, MS, SECOND, Faults, NetworkFaults
 
 CORE = "consensus/paxos/core.py"
+BLOCKS = "consensus/paxos/blocks.py"
+PROMISES = "consensus/paxos/promises.py"
 PROGRESS = "consensus/paxos/progress.py"
 QUORUM = "consensus/quorum.py"
 FAMILY = "sim/family.py"
@@ -101,6 +103,7 @@ _LEASES = Setting(
     config=(("lease", True), ("pre_vote", True), ("check_quorum", True)),
 )
 _READS = replace(_LEASES, config=(("lease", False), ("pre_vote", True), ("check_quorum", False)))
+_OUTAGE = Setting(profile="lan-3", faults=FAULTS["outage"], seconds=0.2, consensus="paxos")
 #: The leader does not look for lost slots.
 _UNNOTICED = _in(CORE, ("if round > peer.match_round and", "if False and"))
 
@@ -129,12 +132,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "Paxos Made Simple §2.5; Paxos Made Live §5.1 (disk corruption)",
         _in(
             CORE,
-            (
-                "            self._reply(\n"
-                "                Promise(self.id, sender, ballot, attempt, False, report, part",
-                "            self._early.append(\n"
-                "                Promise(self.id, sender, ballot, attempt, False, report, part",
-            ),
+            ("            self._reply(reply)\n", "            self._early.append(reply)\n"),
         ),
         setting=_ALL,
     ),
@@ -264,10 +262,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        for slot in [slot for slot in self.found if slot <= "
-                "self._pointers.commit]:\n"
-                "            del self.found[slot]\n",
-                "        self.found = {}\n",
+                "        self._reported.extend([*kept, *self.aside])\n",
+                "        self._reported = []\n",
             ),
         ),
         setting=_ALL,
@@ -279,10 +275,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "Paxos Made Simple §2.2 (P2c: the quorum includes it)",
         _in(
             CORE,
-            (
-                "        for block in self._report(self._pointers.commit, self.ballot):\n",
-                "        for block in ():\n",
-            ),
+            ("        self._reported.extend([*kept, *self.aside])\n", ""),
         ),
         setting=_ALL,
     ),
@@ -295,12 +288,14 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        self.term_start = max(self.found, default=self._pointers.commit)\n",
+                "        self.term_start = max(self._keep_reports(), self._pointers.commit)\n",
                 "        self.term_start = self._pointers.commit\n"
-                "        while self.term_start + 1 in self.found:\n"
-                "            self.term_start += 1\n"
-                "        for slot in [slot for slot in self.found if slot > self.term_start]:\n"
-                "            del self.found[slot]\n",
+                "        for block in sorted(self._reported, key=lambda it: it.first):\n"
+                "            if block.first <= self.term_start + 1:\n"
+                "                self.term_start = max(self.term_start, block.last)\n"
+                "        end = self.term_start\n"
+                "        self._reported = [it for it in self._reported if it.last <= end]\n"
+                "        self._keep_reports()\n",
             ),
         ),
         setting=_DUEL,
@@ -311,11 +306,40 @@ MUTANTS: tuple[Mutant, ...] = (
         {3, 4},
         "a promise counts as soon as the first part of its report is there",
         OWN,
-        _in(
-            CORE,
-            ("            if len(parts) < message.parts:\n                return\n", ""),
-        ),
+        _in(PROMISES, ("            if end + 1 >= found.parts:\n", "            if True:\n")),
         setting=_DUEL,
+    ),
+    _mutant(
+        "lost range of a report overlooked",
+        {3, 4},
+        "a promise counts when its last range is there, though an earlier one is missing",
+        OWN,
+        _in(PROMISES, ("            if begin > self.after:\n", "            if False:\n")),
+        setting=_DUEL,
+    ),
+    _mutant(
+        "promise sent all at once",
+        {12},
+        "an acceptor sends all parts of its promise at once, and one that is lost voids it",
+        OWN,
+        _in(CORE, ("        if message.attempt < AFTER_SLOT:\n", "        if True:\n")),
+        setting=_OUTAGE,
+    ),
+    _mutant(
+        "candidate gives up while ranges arrive",
+        {12},
+        "a promise must arrive within one election timeout",
+        OWN,
+        _in(CORE, ("== CANDIDATE and self._campaigns_until:\n", "== CANDIDATE and False:\n")),
+        setting=_OUTAGE,
+    ),
+    _mutant(
+        "commit index stored only with a ballot",
+        {12},
+        "an election after a restart recovers the whole log since the last snapshot",
+        OWN,
+        _in(CORE, ("            self._store_commit()\n", "            pass\n")),
+        setting=_OUTAGE,
     ),
     _mutant(
         "promises in half a quorum",
@@ -345,10 +369,6 @@ MUTANTS: tuple[Mutant, ...] = (
                 "            if message.commit < self._pointers.commit:\n"
                 "                # It would ask for",
                 "            if False:\n                # It would ask for",
-            ),
-            (
-                "        at = after + 1\n        while at <= end:\n",
-                "        at = max(after, self._base) + 1\n        while at <= end:\n",
             ),
         ),
         setting=_ALL,
@@ -520,13 +540,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {2},
         "an acceptor reports its log, and not what it has accepted beside it",
         "Paxos Made Simple §2.2 (phase 1b)",
-        _in(
-            CORE,
-            (
-                "        for kept in self.aside:\n            last = kept.last\n",
-                "        for kept in ():\n            last = kept.last\n",
-            ),
-        ),
+        _in(BLOCKS, ("= [log, *aside]\n", "= [log]\n")),
         setting=_ALL,
     ),
     _mutant(
@@ -548,13 +562,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {2, 17},
         "a node that comes back takes up its log, and not what the disk holds beside it",
         "Paxos Made Simple §2.5",
-        _in(
-            CORE,
-            (
-                "        self.aside: list[Block] = list(aside)\n",
-                "        self.aside: list[Block] = []\n",
-            ),
-        ),
+        _in(CORE, ("[part for it in aside for part in _split(it, it.first - 1)]", "[]")),
         setting=_RESTARTS,
     ),
     _mutant(

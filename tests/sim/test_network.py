@@ -272,7 +272,7 @@ def test_profiles_and_faults_are_found_by_name() -> None:
         assert chosen.tick_us * chosen.election_ticks > 2 * chosen.rtt_max_us
     assert profile("wan-3dc").rtt_max_us >= 220_000
     parts = ["network", "crash", "disk", "clock", "membership", "groups", "loss"]
-    extras = ["pieces", "rollback", "pipelines", "databases", "failovers"]
+    extras = ["pieces", "rollback", "pipelines", "databases", "failovers", "outage"]
     assert list(FAULTS) == ["none", *parts, "all", *extras]
     assert list(FAULTS["all"].parts) == parts
     assert list(Faults().parts) == []

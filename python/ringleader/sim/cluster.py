@@ -17,6 +17,7 @@ from ringleader.consensus.membership import ConfChange, NodeId
 from ringleader.sim.family import CoreFactory, family
 from ringleader.sim.groups import NeighbourGroups
 from ringleader.sim.nemesis import Decision, Nemesis, schedule
+from ringleader.sim.outage import BLOCK_BYTES_MAX, Outage
 from ringleader.sim.paced import PacedMachine, SimPacer
 from ringleader.sim.profiles import Faults, Profile
 from ringleader.sim.workload import KeyValue, Scenario, Undecided, Workload
@@ -75,6 +76,11 @@ class Cluster(World):
         block_bytes = getattr(self.scenario, "block_bytes_min", 0)
         if config is None and self.config.max_block_bytes < block_bytes:
             self.config = replace(self.config, max_block_bytes=block_bytes)
+        self._has_outage = (
+            faults.outage.log_blocks > 0 and scenario is None and not self.has_neighbours
+        )
+        if self._has_outage and self.config.max_block_bytes > BLOCK_BYTES_MAX:
+            self.config = replace(self.config, max_block_bytes=BLOCK_BYTES_MAX)
         random = self._random
         self._is_paced = faults.pieces.paced and not self.has_neighbours
         #: The other groups of the nodes, where a `RaftGroups` runs them.
@@ -138,6 +144,8 @@ class Cluster(World):
         self.heal()
         if self._draws("one more loss", self.faults.loss.leader_rate):
             self.lose_leader()
+        if self._has_outage and self._wait(self._is_stable, 20 * self.election_us):
+            Outage(self, self._wait).run()
         self.settle()
         self.check_history()
 

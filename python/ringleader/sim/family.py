@@ -250,6 +250,7 @@ _PAXOS_STATES = (
     "probes granted",
     "prepares sent",
     "prepares answered in parts",
+    "heartbeats of candidates answered",
     "refused for a higher promise",
     "refused for what is chosen",
     "leaders that stepped down",

@@ -30,6 +30,7 @@ from ringleader.consensus.paxos.messages import (
     Promise,
     SnapshotPart,
 )
+from ringleader.consensus.paxos.promises import HEARTBEAT, RANGE
 from ringleader.consensus.quorum import QuorumSystem, disjoint_pair
 from ringleader.consensus.ready import BytesSource, HardState, Ready, Snapshot
 from ringleader.consensus.repair import ABSTAINS
@@ -70,6 +71,7 @@ class PaxosChecker(Checker[PaxosShadow]):
     ) -> None:
         super().__init__(voters, clock, config, describe=describe, elected=elected)
         self.window = config.window
+        self._block_bytes_max = config.max_block_bytes
         self._held: dict[tuple[tuple[NodeId, ...], int, bool], bool] = {}
         #: By slot number; [0] is a placeholder.
         self.slots: list[Slot] = [Slot()]
@@ -618,6 +620,13 @@ class PaxosChecker(Checker[PaxosShadow]):
             self.coverage["probes granted"] += 1
             return
         self._check_term_durable(s, message)
+        if message.block is not None:
+            sizes = [len(payload) for _, payload in read_block(message.block)[1]]
+            if len(sizes) > 1 and sum(sizes) > self._block_bytes_max:
+                self.violate(10, s.id, f"sends {message!r}, which exceeds max_block_bytes")
+        if message.report == RANGE:
+            self._sent_range(s, message)
+            return
         if message.part == 0:
             s.parts = (ballot, message.attempt, [])
         blocks = s.parts[2]
@@ -629,6 +638,37 @@ class PaxosChecker(Checker[PaxosShadow]):
             return
         if message.parts > 1:
             self.coverage["prepares answered in parts"] += 1
+        open_slots = s.durable.slots(self.asked.get((ballot, s.id), 0))
+        self._phase_1(ballot).add(int(s.id), self._check_report(s, ballot, blocks, open_slots))
+
+    def _sent_range(self, s: PaxosShadow, message: Promise) -> None:
+        """Check one range of a promise, and count the promise once all its ranges are sent."""
+        ballot, after, block = message.term, message.part, message.block
+        if after >= HEARTBEAT:
+            self.coverage["heartbeats of candidates answered"] += 1
+            return
+        end = after if block is None else block.last
+        is_last = end + 1 >= message.parts
+        asked = self.asked.get((ballot, s.id), 0)
+        covered = [it for it in s.durable.slots(max(after, asked)) if is_last or it <= end]
+        report = self._check_report(s, ballot, [] if block is None else [block], covered)
+        phase_1 = self._phase_1(ballot)
+        reached, first, latest = phase_1.ranges.get(s.id, (0, {}, {}))
+        if after > max(reached, asked):
+            return  # the candidate cannot have the ranges before it
+        first, latest = report | first, latest | report
+        phase_1.ranges[s.id] = max(reached, end), first, latest
+        if not is_last:
+            self.coverage["prepares answered in parts"] += 1
+        if is_last or phase_1.mask & s.bit:
+            phase_1.add(int(s.id), first)
+            phase_1.add(int(s.id), latest)
+
+    def _check_report(
+        self, s: PaxosShadow, ballot: int, blocks: Iterable[Block], covered: Iterable[int]
+    ) -> dict[int, int]:
+        """Check that `blocks` hold only what a node has accepted, and its highest ballot below
+        `ballot` for each `covered` slot. Return the highest ballot that they report, by slot."""
         report: dict[int, int] = {}
         slots = self.slots
         for block in blocks:
@@ -647,8 +687,7 @@ class PaxosChecker(Checker[PaxosShadow]):
                     )
                 if accepted > report.get(slot, 0):
                     report[slot] = accepted
-        after = self.asked.get((ballot, s.id), 0)
-        for slot in s.durable.slots(after):
+        for slot in covered:
             record = slots[slot]
             highest = s.accepted_below(ballot, slot, record)
             reported = report.get(slot, 0)
@@ -667,7 +706,7 @@ class PaxosChecker(Checker[PaxosShadow]):
                     f"promises {describe(ballot)} and reports {describe(reported)} for slot "
                     f"{slot}, where it has accepted {describe(highest)}",
                 )
-        self._phase_1(ballot).add(int(s.id), report)
+        return report
 
     def _sent_nack(self, s: PaxosShadow, core: Any, message: Nack) -> None:
         """Check that a refusal names a durable promise, and claims only chosen slots as chosen."""

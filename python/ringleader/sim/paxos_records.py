@@ -38,12 +38,15 @@ class Phase1:
     mask        bit mask of the nodes that promised.
     last        the highest reported slot.
     free        the sets of voters in which an election quorum has promised.
+    ranges      node -> the slot up to which it has sent ranges without a gap, and the first and the
+                latest ballot that they have reported for each slot.
     """
 
-    __slots__ = ("free", "last", "mask", "reports")
+    __slots__ = ("free", "last", "mask", "ranges", "reports")
 
     def __init__(self) -> None:
         self.reports: dict[NodeId, list[dict[int, int]]] = {}
+        self.ranges: dict[NodeId, tuple[int, dict[int, int], dict[int, int]]] = {}
         self.mask = 0
         self.last = 0
         self.free: set[tuple[NodeId, ...]] = set()

@@ -299,6 +299,25 @@ class RollbackFaults:
 
 
 @dataclass(frozen=True)
+class Outages:
+    """The settings for a crash of all nodes with a long log, after the fault phase (`sim.outage`).
+
+    The fault set `all` does not include them. Only a single group that has its nodes to itself and
+    runs the simulator's own state machine uses them.
+
+    Attributes:
+        log_blocks: the length of the log since the last snapshot, in blocks. 0 means no outage.
+        queue_blocks: a link drops the entries that exceed this many blocks. It carries one block in
+            each tick.
+        loss_rate: the share of messages that a link loses besides.
+    """
+
+    log_blocks: int = 0
+    queue_blocks: int = 0
+    loss_rate: float = 0.0
+
+
+@dataclass(frozen=True)
 class Pipelines:
     """How often a client of a simulated cluster sends a command together with the one before it.
 
@@ -361,6 +380,7 @@ class Faults:
     pipelines: Pipelines = Pipelines()
     databases: Databases = Databases()
     failovers: Failovers = Failovers()
+    outage: Outages = Outages()
 
     @property
     def parts(self) -> Iterator[str]:
@@ -451,6 +471,7 @@ FAULTS: dict[str, Faults] = {
         Faults("pipelines", pipelines=Pipelines(together_rate=0.6)),
         Faults("databases", databases=Databases(3 * SECOND, 2 * SECOND)),
         Faults("failovers", failovers=_FAILOVERS),
+        Faults("outage", outage=Outages(log_blocks=100, queue_blocks=4, loss_rate=0.05)),
     )
 }
 

@@ -43,6 +43,7 @@ cdef class MultiPaxos(CoreBase):
     cdef int64_t _aside_bytes
     cdef int64_t _aside_disk_bytes
     cdef int64_t _aside_dropped
+    cdef int64_t _routine_commit
     cdef list _quorums
     cdef int64_t _control_from
     cdef int64_t _coming
@@ -51,6 +52,11 @@ cdef class MultiPaxos(CoreBase):
     cdef readonly set promised_by
     cdef dict _answers
     cdef dict _parts
+    cdef dict _promises
+    cdef int64_t _campaigns_until
+    cdef int64_t _ask_due
+    cdef int64_t _ignores_probes_until
+    cdef list _reported
     cdef set _asked
     cdef set _informed
     cdef int64_t _seen
@@ -82,21 +88,21 @@ cdef class MultiPaxos(CoreBase):
     cdef bint _follows(self, CoreProgress peer) except -1
     cdef _protect_lease(self)
     cdef _on_prepare(self, Prepare message)
-    @cython.locals(end=int64_t, at=int64_t, last=int64_t)
-    cdef list _report(self, int64_t after, int64_t ballot)
     cdef _on_promise(self, Promise message)
     cdef _count_own_vote(self)
     cdef _on_abstention(self)
     cdef bint _may_lead(self, node) except -1
     cdef bint _votes(self, node) except -1
-    @cython.locals(done=int64_t, slot=int64_t, ballot=int64_t)
-    cdef _take_report(self, block)
+    @cython.locals(slot=int64_t, ballot=int64_t)
+    cdef int64_t _take_reports(self, int64_t top) except -1
     cdef _count_answers(self)
     cdef bint _is_unopposed(self) except -1
     cdef _on_nack(self, Nack message)
     cdef _become_leader(self)
-    @cython.locals(first=int64_t, slot=int64_t, top=int64_t)
+    @cython.locals(top=int64_t)
     cdef _refill(self)
+    @cython.locals(first=int64_t, slot=int64_t)
+    cdef _propose_found(self, int64_t top)
     cdef _hear_leader(self, sender)
     @cython.locals(block=kernel.Block, ballot=int64_t, first=int64_t, last=int64_t)
     cdef _on_accept(self, Accept message)
@@ -117,7 +123,6 @@ cdef class MultiPaxos(CoreBase):
     cdef bint _take(self, kernel.Block block) except -1
     @cython.locals(first=int64_t, last=int64_t, ballot=int64_t, replaces=bint, continues=bint)
     cdef _write(self, kernel.Block block)
-    @cython.locals(at=int64_t)
     cdef list _tail(self, int64_t after)
     cdef _set_aside(self, block)
     @cython.locals(at=int64_t, floor=int64_t, end=int64_t)
@@ -163,5 +168,7 @@ cdef class MultiPaxos(CoreBase):
     cdef _try_transfer(self)
     cdef _check_proposal(self, int64_t count)
     cdef bint _has_ready(self) except -1
+    @cython.locals(stored=int64_t, durable=int64_t)
+    cdef _store_commit(self)
     @cython.locals(stale=int64_t)
     cdef _hand_over_aside(self, Ready ready)

@@ -25,6 +25,10 @@ A committed entry's stamp is at least the ballot in which it was chosen. Stamps 
 nodes, but values cannot. When a leader announces a commit index, a follower commits the slots that
 it accepted in that leader's ballot, and asks for the others (`Fetch`).
 
+An election recovers all slots after the commit index. So a node stores that index after each
+`max_block_bytes` of entries, a candidate fetches promises in ranges (`paxos.promises`), and a new
+leader proposes the values again at the pace at which they are chosen.
+
 `CoreBase` (`ringleader.consensus.core`) has the parts shared with Raft: the clock, reads and
 leases, most of leadership transfer, proposals, `Ready`, and the repair of members that lost entries
 (`ringleader.consensus.repair`). This file is in this order:
@@ -36,7 +40,7 @@ leases, most of leadership transfer, proposals, `Ready`, and the repair of membe
     4  learning             commit, Fetch, Learn, snapshots
     5  membership           PMS §3, last paragraphs: a window of alpha slots
     6  reads and transfer   D§6.4, D§3.10
-    7  proposals and Ready  the window; persisting aside blocks
+    7  proposals and Ready  the window; persisting aside blocks and the commit index
 
 Counterparts in `raft/core.py`:
 
@@ -44,7 +48,7 @@ Counterparts in `raft/core.py`:
     durable promise       term, vote                    term (the ballot), vote (its owner)
     campaign              RequestVote, _campaign        Prepare, _campaign
     who may win           _on_request_vote              _on_prepare
-    answer                VoteReply, _on_vote_reply     Promise, _on_promise, _report
+    answer                VoteReply, _on_vote_reply     Promise, _on_promise, _send_ranges
     refusal               VoteReply                     Nack, _on_nack
     election is won       _count_ballots                _count_answers
     first act of a leader _become_leader                _become_leader
@@ -68,7 +72,7 @@ Python. The build adds the C types of core.pxd; RINGLEADER_PURE=1 runs the sourc
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from itertools import pairwise
+from itertools import islice, pairwise
 
 from ringleader.consensus.constants import CANDIDATE, FOLLOWER, LEADER, MEMBERSHIP, NO_OP
 from ringleader.consensus.core import CoreBase
@@ -91,7 +95,7 @@ from ringleader.consensus.paxos.ballot import (
     number_of,
     round_of,
 )
-from ringleader.consensus.paxos.blocks import cut, lead, restamped
+from ringleader.consensus.paxos.blocks import _highest, _split, cut, lead, restamped
 from ringleader.consensus.paxos.config import Config
 from ringleader.consensus.paxos.messages import (
     Accept,
@@ -106,6 +110,13 @@ from ringleader.consensus.paxos.messages import (
     accepted,
 )
 from ringleader.consensus.paxos.progress import Progress
+from ringleader.consensus.paxos.promises import (
+    AFTER_SLOT,
+    HEARTBEAT,
+    PATIENCE_TIMEOUTS,
+    RANGE,
+    IncomingPromise,
+)
 from ringleader.consensus.paxos.roles import PROBING, ROLES, TRANSITIONS
 from ringleader.consensus.paxos.status import Status
 from ringleader.consensus.progress import CatchUp, CoreProgress
@@ -157,7 +168,7 @@ class MultiPaxos(CoreBase):
                     commit + 1, or did recently.
     promised_by     candidate and leader: acceptors that promised ballot `term` and reported all
                     values accepted after the Prepare's commit index.
-    found           leader: values from phase 1 that it has yet to propose, by slot.
+    found           leader: values from phase 1 that it is about to propose, by slot.
     """
 
     #: A new leader proposes the values it finds again, in its own ballot.
@@ -200,11 +211,13 @@ class MultiPaxos(CoreBase):
         self._run_start = self._last + 1
         # Aside blocks: all, and those not yet handed to storage. Their size in memory and on disk.
         # The slot up to which the log must be durable before dropped blocks may leave the disk.
-        self.aside: list[Block] = list(aside)
+        self.aside: list[Block] = [part for it in aside for part in _split(it, it.first - 1)]
         self._aside_new: list[Block] = []
-        self._aside_bytes = sum(block.nbytes for block in aside)
+        self._aside_bytes = sum(block.nbytes for block in self.aside)
         self._aside_disk_bytes = self._aside_bytes
         self._aside_dropped = 0
+        #: The last commit index that was stored only to shorten the next recovery.
+        self._routine_commit = -1
 
         # Membership, by slots.
         self._check_usable(first)
@@ -227,6 +240,15 @@ class MultiPaxos(CoreBase):
         self._answers: dict[NodeId, bool] = {}
         # Incomplete multi-part promises: (checksum, number of parts), and the parts so far.
         self._parts: dict[NodeId, tuple[tuple[int, int], dict[int, Block | None]]] = {}
+        #: The acceptors that answer in ranges.
+        self._promises: dict[NodeId, IncomingPromise] = {}
+        # While ranges arrive: the ticks at which a candidate gives up, and asks silent acceptors
+        # again. Until `_ignores_probes_until`, such an election is known to be in progress.
+        self._campaigns_until = 0
+        self._ask_due = 0
+        self._ignores_probes_until = 0
+        #: The blocks of complete promises that have slots which are not proposed yet.
+        self._reported: list[Block] = []
         self._asked: set[NodeId] = set()
         #: On a non-voter: the nodes whose commit index has reached this node's.
         self._informed: set[NodeId] = set()
@@ -265,8 +287,10 @@ class MultiPaxos(CoreBase):
     @property
     def is_membership_durable(self) -> bool:
         """Whether this node would still know after a crash that `membership` is in force."""
-        is_written = all(ready.hard_state is None for ready in self._outstanding)
-        return is_written and self._shown.commit >= self._commit_to_persist
+        for ready in self._outstanding:
+            if ready.hard_state is not None and ready.hard_state.commit > self._routine_commit:
+                return False
+        return self._shown.commit >= self._commit_to_persist
 
     def chosen_beyond(self) -> tuple[tuple[int, int], ...]:
         """Leader: the ranges of slots known to be chosen beyond a gap. Quadratic in the number of
@@ -321,6 +345,9 @@ class MultiPaxos(CoreBase):
     # --- time --------------------------------------------------------------------------------
 
     def _on_deadline(self) -> None:
+        if self.role_number == CANDIDATE and self._campaigns_until:
+            self._keep_campaigning()
+            return
         if self.role_number != LEADER:
             self._fetch_elsewhere()
             self._hand_over()
@@ -459,6 +486,9 @@ class MultiPaxos(CoreBase):
         self.promised_by = set()
         self._answers = {}
         self._parts = {}
+        self._promises = {}
+        self._campaigns_until = 0
+        self._reported = []
         self._asked = set()
         self.found = {}
 
@@ -483,18 +513,46 @@ class MultiPaxos(CoreBase):
             self._enter_term(self.ballot)
             self._vote_for(self.id)
         self.leader = None
+        self._ask_due = self.now + self.timers.election_timeout
         self._set_election_deadline()
         for voter in self._acceptors():
             if voter != self.id:
                 self._asked.add(voter)
+                attempt = self.attempt if pre else AFTER_SLOT
                 request = Prepare(
-                    self.id, voter, self.ballot, self._pointers.commit, self.attempt, pre, asked_in
+                    self.id, voter, self.ballot, self._pointers.commit, attempt, pre, asked_in
                 )
                 if pre:
                     self._early.append(request)
                 else:
                     self._waiting.append(request)
         self._count_answers()
+
+    def _keep_campaigning(self) -> None:
+        """Send a candidate's heartbeats, which keep the acceptors from campaigning themselves.
+
+        Stop if no more ranges arrive, or if a higher ballot would preempt this one once it had won.
+        """
+        self._campaigns_until += self.now - self.timers.deadline  # a pause does not count
+        if self.now >= self._campaigns_until or self._seen > self.term:
+            self._campaigns_until = 0
+            self._set_election_deadline()
+            return
+        asks_again = self.now >= self._ask_due
+        if asks_again:
+            self._ask_due = self.now + self.timers.election_timeout
+        for voter in self._acceptors():
+            if voter in self._promises:
+                self._ask(voter, self._promises[voter].heartbeat())
+            elif asks_again and voter != self.id and voter not in self._answers:
+                self._ask(voter, 0)
+        self._ignores_probes_until = self.now + self.timers.election_timeout
+        self.timers.schedule_heartbeat(self.now)
+
+    def _ask(self, voter: NodeId, after: int) -> None:
+        """Ask for the open slots after `after`. Call only once this node's ballot is durable."""
+        commit = self._pointers.commit
+        self._early.append(Prepare(self.id, voter, self.term, commit, AFTER_SLOT + after))
 
     def _hand_over(self) -> None:
         """On a non-voter without a leader, send the commit index to the known voters. If all their
@@ -538,6 +596,8 @@ class MultiPaxos(CoreBase):
                     )
                 return
             if message.probe:
+                if self.now < self._ignores_probes_until:
+                    return  # a higher ballot would have to fetch all promises again
                 if message.commit > self._pointers.commit and not self._voter:
                     # This node may have become a voter, with nobody else left to tell it.
                     self.known = max(self.known, message.commit)
@@ -560,36 +620,36 @@ class MultiPaxos(CoreBase):
         if self._repair.is_active:  # its report would lack what it has forgotten
             self._reply(Abstention(self.id, message.sender, ballot))
             return
-        blocks = self._report(message.commit, ballot)
-        parts = len(blocks)
+        if message.attempt < AFTER_SLOT:
+            self._send_whole_promise(message)
+            return
+        if message.attempt > AFTER_SLOT and self.leader is None:
+            self._ignores_probes_until = self.now + self.timers.election_timeout
+            self._become_follower(self.term, None)  # restarts the election timer
+        self._send_ranges(message)
+
+    def _send_ranges(self, message: Prepare) -> None:
+        """Report the next values that were accepted in lower ballots; see `paxos.promises`."""
+        after = max(message.commit, message.attempt - AFTER_SLOT)
+        head = (self.id, message.sender, message.term, message.attempt, False, RANGE)
+        blocks = _highest(self.log, self.aside, after, message.term, self._max_block_bytes)
+        ranges = []
+        for block, last in islice(blocks, self.config.max_inflight_chunks):
+            ranges.append(Promise(*head, after, last + 1, block))
+            after = block.last
+        for reply in ranges or [Promise(*head, after, after + 1, None)]:
+            self._reply(reply)
+
+    def _send_whole_promise(self, message: Prepare) -> None:
+        """Report all values at once, in numbered parts, to a candidate that knows no ranges."""
+        found = _highest(self.log, self.aside, message.commit, message.term, self._max_block_bytes)
+        blocks = [block for block, _ in found]
         report = 0
         for block in blocks:
-            if block is not None:
-                report = hashing.crc32c(block.crc.to_bytes(4, "little"), report)
-        for part, block in enumerate(blocks):
-            sender, attempt = message.sender, message.attempt
-            self._reply(
-                Promise(self.id, sender, ballot, attempt, False, report, part, parts, block)
-            )
-
-    def _report(self, after: int, ballot: int) -> list[Block | None]:
-        """Blocks of all values accepted after slot `after` in ballots below `ballot`."""
-        blocks: list[Block | None] = []
-        end = self._last
-        if end > after and self.log.last_term >= ballot:
-            end = min(end, self._run_start - 1)
-        at = after + 1
-        while at <= end:
-            block = self.log.block(at, end + 1, self._max_block_bytes)
-            blocks.append(block)
-            at = block.last + 1
-        for kept in self.aside:
-            last = kept.last
-            while last >= kept.first and kept.term(last) >= ballot:
-                last -= 1
-            if last >= kept.first and last > after:
-                blocks.append(cut(kept, max(kept.first, after + 1), last))
-        return blocks or [None]
+            report = hashing.crc32c(block.crc.to_bytes(4, "little"), report)
+        head = (self.id, message.sender, message.term, message.attempt, False, report)
+        for part in range(len(blocks) or 1):
+            self._reply(Promise(*head, part, len(blocks) or 1, blocks[part] if blocks else None))
 
     def _on_promise(self, message: Promise) -> None:
         sender = message.sender
@@ -598,7 +658,8 @@ class MultiPaxos(CoreBase):
                 return
         elif self.role_number < CANDIDATE or message.term != self.term:
             return
-        if message.attempt != self.attempt or sender not in self._asked:
+        is_requested = not message.probe and message.attempt >= AFTER_SLOT
+        if not (is_requested or message.attempt == self.attempt) or sender not in self._asked:
             return
         if not self._votes(sender):
             self._reject("promise of a non-voter")
@@ -609,28 +670,51 @@ class MultiPaxos(CoreBase):
             return
         if sender in self.promised_by:
             return
-        if message.parts > 1:
-            name = (message.report, message.parts)
-            known, parts = self._parts.get(sender, (name, {}))
-            if known != name:
-                parts = {}  # a different report: mixing parts of two could miss slots
-            self._parts[sender] = name, parts
-            parts[message.part] = message.block
-            if len(parts) < message.parts:
-                return
-            del self._parts[sender]
-            blocks = list(parts.values())
-        else:
-            blocks = [message.block]
-        for block in blocks:
-            if block is not None:
-                self._take_report(block)
+        blocks = self._take_range(message) if message.report == RANGE else self._take_part(message)
+        if blocks is None:
+            return
+        self._reported.extend(blocks)
         self.promised_by.add(sender)
         if self.role_number == CANDIDATE:
             self._answers[sender] = True
             self._count_answers()
         else:
             self._newcomer_promised()
+
+    def _take_range(self, message: Promise) -> list[Block] | None:
+        """Return the blocks of the sender's promise if this range completes it."""
+        sender = message.sender
+        promise = self._promises.get(sender)
+        if message.part >= HEARTBEAT:
+            for after in promise.requests(message) if promise is not None else ():
+                self._ask(sender, after)
+            return None
+        is_first = promise is None
+        if promise is None:
+            promise = self._promises[sender] = IncomingPromise()
+        promise.add(message, self._pointers.commit)
+        if promise.is_complete:
+            return promise.take_blocks()
+        if self.role_number == CANDIDATE:
+            self._campaigns_until = self.now + PATIENCE_TIMEOUTS * self.timers.election_timeout
+            self._ignores_probes_until = self.now + self.timers.election_timeout
+            self.timers.hasten(self.now + self.config.heartbeat_ticks)
+            if is_first:
+                self._ask(sender, promise.heartbeat())
+        return None
+
+    def _take_part(self, message: Promise) -> list[Block] | None:
+        """Return the blocks of the sender's promise if this numbered part completes it."""
+        name = (message.report, message.parts)
+        known, parts = self._parts.get(message.sender, (name, {}))
+        if known != name:
+            parts = {}  # a different report: mixing parts of two could miss slots
+        self._parts[message.sender] = name, parts
+        parts[message.part] = message.block
+        if len(parts) < message.parts:
+            return None
+        del self._parts[message.sender]
+        return [block for block in parts.values() if block is not None]
 
     def _count_own_vote(self) -> None:
         self.promised_by.add(self.id)
@@ -674,16 +758,24 @@ class MultiPaxos(CoreBase):
     def _votes(self, node: NodeId) -> bool:
         return any(node in membership.voters for _, membership in self.memberships)
 
-    def _take_report(self, block: Block) -> None:
-        """PMS §2.2: for each slot, keep the value of the highest-numbered proposal."""
-        # Slots up to `done` are chosen, or already proposed in this ballot.
-        done = self._last if self.role_number == LEADER else self._pointers.commit
+    def _take_reports(self, top: int) -> int:
+        """PMS §2.2: for each slot, keep the value of the highest-numbered proposal. Do so for the
+        slots after the log up to the next end of a block, or up to `top`. Return the last one."""
+        for block in self._reported:
+            top = min(top, block.last)
         found = self.found
-        for slot in range(max(block.first, done + 1), block.last + 1):
-            ballot = block.term(slot)
-            known = found.get(slot)
-            if known is None or known[0] < ballot:
-                found[slot] = (ballot, block.is_control(slot), bytes(block[slot]))
+        for block in self._reported:
+            for slot in range(max(block.first, self._last + 1), top + 1):
+                ballot = block.term(slot)
+                known = found.get(slot)
+                if known is None or known[0] < ballot:
+                    found[slot] = (ballot, block.is_control(slot), bytes(block[slot]))
+        return top
+
+    def _keep_reports(self) -> int:
+        """Forget the blocks whose slots are all proposed. Return the last slot of the others."""
+        self._reported = [block for block in self._reported if block.last > self._last]
+        return max([block.last for block in self._reported], default=0)
 
     def _count_answers(self) -> None:
         outcome: VoteResult = "won"
@@ -737,25 +829,22 @@ class MultiPaxos(CoreBase):
     def _become_leader(self) -> None:
         """A phase-1 quorum has promised. For each slot after the commit index, propose the value of
         the highest ballot again, and fill the gaps with no-ops."""
-        for block in self._report(self._pointers.commit, self.ballot):
-            if block is not None:
-                self._take_report(block)
         self._become(LEADER)
         self.leader = self.id
         self._answers = {}
         self._parts = {}
+        self._promises = {}
         self._reads.begin_term()
-        for slot in [slot for slot in self.found if slot <= self._pointers.commit]:
-            del self.found[slot]
-        self.term_start = max(self.found, default=self._pointers.commit)
         old_last = self._last
         kept = self._tail(self._pointers.commit)
+        self._reported.extend([*kept, *self.aside])
         if old_last > self._pointers.commit:
             self._truncated_after(self._pointers.commit)
             self.log.truncate(self._pointers.commit + 1)
             self._last = self._pointers.commit
             self._keep_block(None, 0, 0, False)
         self._run_start = self._last + 1
+        self.term_start = max(self._keep_reports(), self._pointers.commit)
         self._adopt_progress()
         self._update_ceiling()
         self._refill()
@@ -774,9 +863,19 @@ class MultiPaxos(CoreBase):
         """Propose phase 1's values and a membership change's no-ops, up to the window."""
         if self.role_number != LEADER:
             return
-        log, found = self.log, self.found
         for_reads = 1 if self._reads.postponed else 0  # see `_begin_read`
         top = min(max(self.term_start, self.memberships[-1][0] - 1, for_reads), self._ceiling)
+        while self._last < top:
+            if self._reported and self.uncommitted_bytes >= self._max_inflight_bytes:
+                break  # the next commit goes on
+            self._propose_found(self._take_reports(top))
+            self._keep_reports()
+        if self.aside:
+            self._drop_covered()
+
+    def _propose_found(self, top: int) -> None:
+        """Fill the log up to slot `top` with the values in `found`, and the gaps with no-ops."""
+        log, found = self.log, self.found
         while self._last < top:
             first = self._last + 1
             control = found[first][1] if first in found else True
@@ -1012,13 +1111,7 @@ class MultiPaxos(CoreBase):
 
     def _tail(self, after: int) -> list[Block]:
         """The log's entries after `after`, in blocks."""
-        blocks = []
-        at = after + 1
-        while at <= self._last:
-            block = self.log.block(at, self._last + 1, BLOCK_BYTES_MAX)
-            blocks.append(block)
-            at = block.last + 1
-        return blocks
+        return _split(self.log, after)
 
     def _set_aside(self, block: Block) -> None:
         self.aside.append(block)
@@ -1419,6 +1512,7 @@ class MultiPaxos(CoreBase):
                 if self.role_number == LEADER:
                     # An abstention stood for a promise only among the voters known until now.
                     self.promised_by -= self._abstainers()
+                    self._promises = {}
                     self._repeat_provisional_repairs()
             index += 1
         self._control_from = index if index <= self._last else NOWHERE
@@ -1527,20 +1621,19 @@ class MultiPaxos(CoreBase):
     def _prepare_newcomers(self) -> None:
         """Leader: run phase 1 with the voters of a pending membership."""
         if len(self._quorums) < 2 and self._quorums[0].can_elect(self.promised_by):
+            if self._promises:
+                self._promises = {}
             return
         for _, membership in self._in_force():
             for voter in membership.voters:
                 if voter not in self.promised_by:
                     self._asked.add(voter)
-                    self._early.append(
-                        Prepare(self.id, voter, self.term, self._pointers.commit, self.attempt)
-                    )
+                    promise = self._promises.get(voter)
+                    self._ask(voter, 0 if promise is None else promise.heartbeat())
 
     def _newcomer_promised(self) -> None:
         self._is_unopposed()
-        for slot in [slot for slot in self.found if slot <= self._last]:
-            del self.found[slot]
-        self.term_start = max(self.term_start, max(self.found, default=0))
+        self.term_start = max(self.term_start, self._keep_reports())
         self._update_ceiling()
         self._refill()
         self._begin_postponed_reads()
@@ -1595,9 +1688,23 @@ class MultiPaxos(CoreBase):
     def _has_ready(self) -> bool:
         return bool(self._aside_new) or CoreBase._has_ready(self)
 
+    def _store_commit(self) -> None:
+        """Add the commit index to the write that is due, if a block's worth was committed since it
+        was last stored. An election after a restart recovers all slots after the stored index."""
+        stored = max(self._shown.commit, self._base)
+        durable = min(self._pointers.commit, self._pointers.stable)
+        if (
+            durable > stored
+            and self._bytes_between(stored, durable) >= self._max_block_bytes
+            and self.is_membership_durable
+        ):
+            self._commit_to_persist = self._routine_commit = durable
+
     def _hand_over_aside(self, ready: Ready) -> None:
         """Hand over the new aside blocks. Rewrite all of them if most on disk are obsolete and
         their replacements in the log are durable."""
+        if self._pointers.handed_over < self._last:
+            self._store_commit()
         if not self._aside_disk_bytes:
             return
         stale = self._aside_disk_bytes - self._aside_bytes

@@ -58,7 +58,8 @@ __all__ = [
 class Prepare(Message):
     """Phase 1a: asks for a promise of `term`, and for the values accepted after slot `commit`.
 
-    `attempt` counts the sender's tries within the ballot. Replies to earlier ones are ignored.
+    In a probe, `attempt` counts the sender's tries, and replies to earlier ones are ignored. From
+    2**62 on, it asks only for the next values after the slot `attempt` - 2**62, in ranges.
     `asked_in` is the ballot of the leader that asked for this election, or 0. That leader's
     followers do not protect it.
     """
@@ -100,6 +101,9 @@ class Promise(Message):
 
     `report` is a checksum of all parts, and identifies those that belong together. The block's
     terms are the ballots of acceptance. A slot may appear in two parts, but in different ballots.
+
+    If `report` is 2**32, the message is a range instead. It then has the values after the slot
+    `part`, up to the end of `block`, and the sender has accepted nothing from the slot `parts` on.
     """
 
     __slots__ = ("attempt", "block", "part", "parts", "probe", "report")
