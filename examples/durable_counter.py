@@ -1,4 +1,4 @@
-"""A counter on three processes, with `Driver`, a log on disk, and a transport of its own.
+"""A counter on three processes, with a driver, a log on disk, and a transport of its own.
 
 docs/reference/driver.md explains it. It has no authentication, so it listens on loopback only."""
 
@@ -10,14 +10,14 @@ import sys
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 
-from ringleader.consensus import Driver, Raft, aio, load_core
+from ringleader.consensus import Raft, aio, load_core
 from ringleader.consensus.raft import wire
 from ringleader.errors import FormatError
 from ringleader.storage.directory import Directory
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import GroupStorage
 
-HOST, VOTERS, TICK_SECONDS = "127.0.0.1", (1, 2, 3), 0.05
+HOST, VOTERS, RETRY_SECONDS = "127.0.0.1", (1, 2, 3), 0.05
 FRAME_BYTES_MAX = 2**22  # four times the entries of one message (`Config.max_block_bytes`)
 MESSAGE, ADD, GET = b"m", b"a", b"g"  # the first byte of a frame that a node receives
 
@@ -72,7 +72,7 @@ class Peers:
                     await reader.read(1)  # The peer sends nothing here, so this waits for the end.
                 finally:
                     self.writers.pop(peer).close()
-            await asyncio.sleep(TICK_SECONDS)
+            await asyncio.sleep(RETRY_SECONDS)
 
 
 async def answer(driver, kind, body):
@@ -100,28 +100,19 @@ async def on_connection(driver, reader, writer):
 
 
 async def serve(me, path, ports):
-    loop, peers, stop = asyncio.get_running_loop(), Peers(), asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        loop.add_signal_handler(number, stop.set)
+    loop, peers = asyncio.get_running_loop(), Peers()
     with ExitStack() as shutdown:  # Its steps run in reverse order.
-        disk = shutdown.enter_context(Directory(path))
-        loop.add_reader(disk.fileno(), disk.poll)
-        shutdown.callback(loop.remove_reader, disk.fileno())
-        storage = GroupStorage(disk, LogIdentity("counter", me))
+        storage = GroupStorage(shutdown.enter_context(Directory(path)), LogIdentity("counter", me))
         core = load_core(Raft, me, VOTERS, storage, seed=secrets.randbits(31))
         settings = {"forward": False, "snapshot_bytes": 1024, "keep_entries": 16}
-        driver = Driver(core, storage, peers, Counter(), **settings)
-        shutdown.callback(driver.close)
+        driver = aio.AsyncDriver(core, storage, peers, Counter(), **settings)
+        for number in (signal.SIGINT, signal.SIGTERM):
+            loop.add_signal_handler(number, driver.close)
         server = await asyncio.start_server(partial(on_connection, driver), HOST, ports[me])
         shutdown.callback(server.close)
         for peer in set(VOTERS) - {me}:
             shutdown.callback(loop.create_task(peers.stay_connected(peer, ports[peer])).cancel)
-        while not stop.is_set():
-            driver.tick()
-            if driver.failed is not None:
-                raise driver.failed
-            storage.mark()
-            await asyncio.sleep(TICK_SECONDS)
+        await driver.run()
 
 
 async def ask(request, port):
@@ -144,7 +135,7 @@ async def call(request, ports):
             return f"{total} (from node {node})"
         if outcome == "unknown" and request != GET:
             sys.exit("The outcome is unknown: the number may have been added, or may still be.")
-        await asyncio.sleep(TICK_SECONDS)
+        await asyncio.sleep(RETRY_SECONDS)
     sys.exit("No node accepted the request, and nothing was added. Are two nodes running?")
 
 

@@ -15,10 +15,10 @@ import pytest
 
 from ringleader import limits
 from ringleader.consensus import paxos, raft
+from ringleader.consensus._loop_pacer import LoopPacer
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.log import ENTRY_BYTES, Log
 from ringleader.errors import SnapshotRefused
-from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.host import SYSTEM, resident_bytes
 from ringleader.sim.clock import Clock
 from ringleader.sim.disk import SimDisk

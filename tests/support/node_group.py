@@ -4,6 +4,7 @@ says so."""
 from __future__ import annotations
 
 import os
+import warnings
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -128,14 +129,16 @@ class Node:
             core = Raft(self.name, members, config=CONFIG, seed=seed)
         else:
             core = MultiPaxos(self.name, members, config=PaxosConfig(**TICKS), seed=seed)
-        driver = Driver(
-            core,
-            MemoryStorage(),
-            _Transport(self, number),
-            store,
-            forward=False,
-            patience_ticks=100,
-        )
+        with warnings.catch_warnings():  # These replicas make each snapshot in one call.
+            warnings.filterwarnings("ignore", "Store.cut will never be called", RuntimeWarning)
+            driver = Driver(
+                core,
+                MemoryStorage(),
+                _Transport(self, number),
+                store,
+                forward=False,
+                patience_ticks=100,
+            )
         replica = Replica(
             number,
             driver,

@@ -27,7 +27,8 @@ class CoreConfig:
         check_quorum: a leader that hears no quorum for `election_ticks` steps down, and followers
             that hear a leader ignore candidates (§6.2, §4.2.3).
         lease: serve reads without a round of messages while a quorum answered recently (§6.4.1).
-            Needs `clock_drift` to hold, and every tick to be reported before a read.
+            Needs `clock_drift` to hold, and all elapsed ticks to be reported before each message
+            and each read.
         clock_drift: how far a tick may differ from real time: with 0.1, it lasts T / 1.1 to 1.1 T.
         max_block_bytes: entries in one message. One entry may be larger. Lower it on slow links, so
             that heartbeats do not wait behind large blocks.

@@ -1045,7 +1045,8 @@ class CoreBase:
         Raises:
             NotLeader: this node is not the leader. The error's `leader` names it.
             ProposalRefused: too much is uncommitted, or a leadership transfer is in progress.
-            LimitError: the payloads exceed one block, or the window.
+            LimitError: the payloads exceed one block, or are more than Multi-Paxos's `window`.
+                Trying again cannot help, so split them.
             SettingTypeError: as `Log.append`.
         """
         if self.role_number != LEADER:

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import heapq
 import operator
+import warnings
 from bisect import insort
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -30,7 +31,7 @@ from ringleader.consensus.interface import Transport as Transport
 from ringleader.consensus.log import ENTRY_BYTES, Block, Commands, Entries, Log, replica_log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.notices import Notices, check_callback
-from ringleader.consensus.pacing import CutFeed, PacedMachine, PacedStorage, Pacer, paced
+from ringleader.consensus.pacing import CutFeed, PacedMachine, PacedStorage, Pacer, _defines, paced
 from ringleader.consensus.ready import (
     BytesSource,
     HardState,
@@ -246,7 +247,8 @@ class Driver:
         snapshot_bytes: log size that triggers a snapshot. With None, only `take_snapshot()` does.
         keep_entries: entries to keep before a snapshot's index, for lagging followers.
         patience_ticks: timeout. An unanswered read then ends as refused, a proposal as unknown.
-        pacer: spreads long work over the turns of an event loop; see `consensus.pacing`.
+        pacer: spreads long work over the turns of an event loop; see `consensus.pacing`. Without
+            one, a machine that has `cut` causes a `RuntimeWarning`.
         on_leader: called with the leader's id whenever this node learns of another leader. It gets
             None when the node no longer knows one, or when the driver stops. A new leader may not
             have applied its log yet, so call `read` before you rely on its state machine.
@@ -286,6 +288,14 @@ class Driver:
         check_recovered(core, storage)
         check_callback("on_leader", on_leader)
         check_callback("on_members", on_members)
+        if pacer is None and _defines(machine, "cut"):
+            warnings.warn(
+                f"{type(machine).__name__}.cut will never be called, because this driver has no "
+                "pacer, so each snapshot is made in one call. Use "
+                "ringleader.consensus.aio.AsyncDriver, or pass a pacer.",
+                RuntimeWarning,
+                stacklevel=1,
+            )
         self.core = core
         #: `core` again, if it is a `CoreBase`. Compiled, calls through this name are C calls.
         self._typed: Any = core if _is_core_base(core) else None
@@ -396,14 +406,16 @@ class Driver:
         self.pump()
 
     def receive(self, message: Any) -> None:
-        """Process one message."""
+        """Process one message. With leases, report all elapsed ticks first: a follower's promise
+        to elect nobody else counts from the tick at which it gets the leader's message."""
         self.wake()
         if self._pacer is None or not self._postpones(message):
             self._step(message)
         self.pump()
 
     def receive_all(self, messages: Sequence[Any]) -> None:
-        """Process several messages, and batch the resulting writes and replies."""
+        """Process several messages, and batch the resulting writes and replies. With leases, report
+        all elapsed ticks first."""
         self.wake()
         for message in messages:
             if self._pacer is None or not self._postpones(message):
@@ -427,6 +439,11 @@ class Driver:
         A proposal is not atomic. If the leader changes, only a prefix of the commands may take
         effect, and the outcome is "unknown". Each row of an array is a command, so pass `[array]`
         to make the whole array one command, which takes effect whole or not at all.
+
+        Raises:
+            LimitError: the commands can never fit into one proposal, for example because they are
+                more than `Config.window` of Multi-Paxos. Nothing takes effect, and `done` is not
+                called.
         """
         self.wake()
         if self.failed is not None:
@@ -454,7 +471,8 @@ class Driver:
         self.pump()
 
     def read(self, done: Done) -> None:
-        """Request a linearizable read. When `done` gets "applied", read the state machine."""
+        """Request a linearizable read. When `done` gets "applied", read the state machine. With
+        leases, report all elapsed ticks first."""
         self.wake()
         if self.failed is not None or len(self._reads) >= DRIVER_PENDING_MAX:
             self._tell(done, Outcome("refused"))

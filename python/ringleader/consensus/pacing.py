@@ -2,6 +2,7 @@
 
 All of this is optional. Without a `Pacer`, a driver does each job at once. With one, it applies a
 backlog in slices, and uses the members that `PacedMachine` and `PacedStorage` declare.
+`consensus.aio.AsyncDriver` has a pacer for asyncio.
 
 With or without a pacer, a machine can decline snapshots, and the driver then keeps the log and goes
 on. No snapshot is begun while `machine.takes_snapshots` is false. One that has begun is abandoned
@@ -94,6 +95,13 @@ class _ByName(PacedMachine):
 def paced(machine: object) -> PacedMachine:
     """Return the optional members of any state machine."""
     return machine if isinstance(machine, PacedMachine) else _ByName(machine)
+
+
+def _defines(machine: object, name: str) -> bool:
+    """Whether a machine has this method of `PacedMachine`, other than by its default."""
+    default = getattr(PacedMachine, name)
+    method = getattr(machine, name, default)
+    return getattr(method, "__func__", method) is not default
 
 
 class PacedStorage(Protocol):

@@ -17,6 +17,7 @@ import msgspec
 
 from ringleader import __version__
 from ringleader._internal import features
+from ringleader.consensus._loop_pacer import LoopPacer
 from ringleader.consensus.timers import ROUND_TRIPS
 from ringleader.errors import FormatError, LogDamagedError, RingleaderError, StorageError
 from ringleader.limits import (
@@ -30,7 +31,6 @@ from ringleader.runtime import agent_host, founding, log_retention
 from ringleader.runtime.admission import Admission
 from ringleader.runtime.agent_host import AgentHost
 from ringleader.runtime.base.clock import NodeClock
-from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig

@@ -42,10 +42,10 @@ from collections.abc import Callable, Iterable, Sequence, Sized
 from pathlib import Path
 from typing import Protocol
 
+from ringleader.consensus._loop_pacer import LoopPacer
 from ringleader.consensus.driver import Recovered, Transport
 from ringleader.limits import POLL_PERIOD_S
 from ringleader.runtime.base.clock import NodeClock
-from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig, Tls
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.factory import PiggybackTransport
