@@ -274,3 +274,20 @@ def test_clients_leave_a_node_whose_disk_failed(cell: CellCluster) -> None:
     assert node.name in said
     cell.whole()
     assert cell.client(names[0]).get("/disk")[0] == LARGE
+
+
+def test_a_long_log_and_a_lock_outlast_the_loss_of_all_nodes(cell: CellCluster) -> None:
+    names = cell.whole()
+    holder = cell.client(*names)
+    sequencer = holder.take("/outage/lock")
+    holder.create("/outage/data")
+    for _ in range(120):  # 60 MB
+        version = holder.retry(holder.set, "/outage/data", LARGE).version
+    for _ in range(20):
+        holder.set_async("/outage/data", LARGE)
+    cell.kill()
+    cell.whole()
+    data, stat = holder.retry(holder.get, "/outage/data")
+    assert (data, version <= stat.version <= version + 20) == (LARGE, True)
+    assert holder.retry(holder.holds, sequencer)
+    assert "LOST" not in holder.states

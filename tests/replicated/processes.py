@@ -58,6 +58,10 @@ class Ledger:
     def fill(self, first: int, count: int) -> None:
         self.notes |= {f"key {key}": key for key in range(first, first + count)}
 
+    @command
+    def count_bytes(self, key: str, data: bytes) -> None:
+        self.notes[key] = len(data)
+
     @query
     def sizes(self) -> tuple[int, int]:
         return len(self.ids), len(self.notes)

@@ -57,6 +57,22 @@ def test_kills_lose_and_repeat_no_command(tmp_path: Path, consensus: str, count:
     assert all(map(str.isdecimal, outcomes.values()))
 
 
+@pytest.mark.soak("paxos")
+@both
+def test_a_long_log_outlasts_the_loss_of_all_members(tmp_path: Path, consensus: str) -> None:
+    with Processes(tmp_path, consensus) as cluster:
+        ledger = cluster.client.get(timeout=WAIT_S)
+        with cluster.calling(WAIT_S, WAIT_S):
+            for number in range(240):  # 60 MB of log, for a small state
+                ledger.count_bytes(f"key {number}", bytes(250_000))
+            cluster.kill("abc")
+            cluster.start("abc")
+            total, notes = ledger.sizes()
+            wait_for(lambda: ledger.sizes()[0] > total + 10, "further commands")
+        assert notes == 240
+        assert check(cluster.journal, ledger.history())["acknowledged"] > 10
+
+
 @pytest.mark.parametrize(
     "history",
     [["x", "y", "z", "z"], ["x"], ["y", "x"], ["x", "y", "r"], ["x", "y", "stranger"]],
