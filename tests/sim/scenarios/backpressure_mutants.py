@@ -41,7 +41,13 @@ MUTANTS = {
         "if False:",
     ),
     "all-databases-share-a-limit": _mutant(ADMISSION, "self._database = database", "pass"),
-    "all-writes-wait-for-paced-input": _mutant(GATE, "if is_paced and any(", "if any("),
+    # The limit of the database is left out, because it nearly always gives a reason to wait.
+    "all-writes-wait-for-paced-input": Mutant(
+        changes_in(GATE, ("if is_paced and any(", "if any(")),
+        frozenset([24]),
+        baseline=changes_in(GATE, ("self.total_bytes < 2 * most", "True"))
+        + changes_in("sim/scenarios/backpressure.py", ("elif not write.database", "elif False")),
+    ),
     "answered-write-still-counts": _mutant(
         GATE, "self.gate.release(self, is_answered=True)", "pass"
     ),
