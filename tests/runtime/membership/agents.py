@@ -1,5 +1,6 @@
 """Agents on real cores, with a perfect network and disk, for scripted scenes."""
 
+import warnings
 from collections import deque
 from functools import partial
 from itertools import count
@@ -145,7 +146,9 @@ class AgentEnvironment:
             self.world.wire.extend((self.name, node_of(each.to), group, each) for each in sent)
 
         transport = SimpleNamespace(send=send)
-        self.drivers[group] = Driver(core, disk, transport, machine or Tape(), forward=False)
+        with warnings.catch_warnings():  # These replicas make each snapshot in one call.
+            warnings.filterwarnings("ignore", r"\w+\.cut will never be called", RuntimeWarning)
+            self.drivers[group] = Driver(core, disk, transport, machine or Tape(), forward=False)
         return self.drivers[group]
 
     def drop_replica(self, group, done):
