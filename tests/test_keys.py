@@ -118,6 +118,17 @@ def test_an_index_of_arrow_texts_is_read_in_place() -> None:
         compute(index)
 
 
+@pytest.mark.parametrize("kind", ["string", "large_string", "binary", "large_binary"])
+def test_a_pandas_index_of_an_arrow_type_is_read_without_objects(kind: str) -> None:
+    pandas, arrow = pytest.importorskip("pandas"), pytest.importorskip("pyarrow")
+    values = ["a", "é", ""] if "string" in kind else [b"a", b"\xff", b""]
+    index = pandas.Index([*values, None], dtype=pandas.ArrowDtype(getattr(arrow, kind)()))
+    assert not keys.as_column(index[:3]).needs_gil
+    assert compute(index[:3]).tolist() == expected(values).tolist()
+    with pytest.raises(KeyTypeError, match="position 3"):
+        compute(index)
+
+
 def test_pandas_numbers_are_read_in_place() -> None:
     pandas = pytest.importorskip("pandas")
     numbers = np.arange(10)

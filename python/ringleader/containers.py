@@ -288,11 +288,18 @@ class _Pandas(_Exporter):
     def _read(self, first: int) -> Column | None:
         pandas = sys.modules["pandas"]
         # An Index does not export the Arrow array that it holds, and NumPy would make objects.
-        if type(self.keys) is pandas.Index and isinstance(self.keys.dtype, pandas.StringDtype):
+        if type(self.keys) is pandas.Index and self._has_texts():
             cells = self.keys.array
             if isinstance(cells, pandas.arrays.ArrowExtensionArray):
                 return Column(cells.__arrow_array__(), first)
         return super()._read(first)
+
+    def _has_texts(self) -> bool:
+        """Whether the type of an Index is one of text or of bytes."""
+        pandas, dtype = sys.modules["pandas"], self.keys.dtype
+        if isinstance(dtype, pandas.ArrowDtype):
+            return str(dtype.pyarrow_dtype) in ("string", "large_string", "binary", "large_binary")
+        return isinstance(dtype, pandas.StringDtype)
 
     def _for_export(self) -> Any:
         # pandas exports the index of a filtered frame as one more column.
