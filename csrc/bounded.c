@@ -224,3 +224,52 @@ uint32_t rl_bounded_find(const rl_ring *ring, uint64_t hash, const uint32_t *ran
     }
     return below_limit;
 }
+
+/* Whether a * x < b * y. */
+RL_INLINE int is_less(wide a, uint64_t x, wide b, uint64_t y) {
+    const wide a_low = multiply(a.low, x), b_low = multiply(b.low, y);
+    wide a_top = multiply(a.high, x), b_top = multiply(b.high, y);
+    a_top.high += (a_top.low += a_low.high) < a_low.high;
+    b_top.high += (b_top.low += b_low.high) < b_low.high;
+    if (a_top.high != b_top.high) return a_top.high < b_top.high;
+    return a_top.low != b_top.low ? a_top.low < b_top.low : a_low.low < b_low.low;
+}
+
+RL_INLINE int is_within_bound_among(const rl_loads *state, const rl_left_out *left_out,
+                                    uint64_t total, uint32_t position) {
+    const uint64_t load = state->loads[position];
+    return load < state->margin ||
+           is_less(multiply(load - state->margin, state->whole), left_out->usable_shares,
+                   multiply(total + 1, state->shares[position]), left_out->all_shares);
+}
+
+RL_INLINE int is_left_out(const rl_left_out *left_out, uint32_t position) {
+    if (left_out->bits != NULL) return left_out->bits[position / 64] >> position % 64 & 1;
+    int is_listed = 0;
+    for (size_t at = 0; at < left_out->count; at++) is_listed |= left_out->positions[at] == position;
+    return is_listed;
+}
+
+uint32_t rl_bounded_find_among(const rl_ring *ring, uint64_t hash, const uint32_t *ranks,
+                               const rl_loads *state, const rl_left_out *left_out, uint32_t *owner) {
+    uint32_t id = rl_ring_owner(ring, hash), below_limit = RL_BOUNDED_FULL;
+    uint32_t position = *owner = ranks == NULL ? id : ranks[id];
+    uint64_t total = state->total;
+    for (size_t at = 0; at < left_out->count; at++) total -= state->loads[left_out->positions[at]];
+    if (!is_left_out(left_out, position) && state->loads[position] < state->limits[position] &&
+        is_within_bound_among(state, left_out, total, position))
+        return position;
+    *owner = RL_BOUNDED_FULL;
+    size_t point = rl_ring_find(ring, hash);
+    for (size_t step = 0; step < ring->count; step++) {
+        if (point >= ring->count) point = 0;
+        id = ring->owners[point++];
+        position = ranks == NULL ? id : ranks[id];
+        if (is_left_out(left_out, position)) continue;
+        if (*owner == RL_BOUNDED_FULL) *owner = position;
+        if (state->loads[position] >= state->limits[position]) continue;
+        if (is_within_bound_among(state, left_out, total, position)) return position;
+        if (below_limit == RL_BOUNDED_FULL) below_limit = position;
+    }
+    return below_limit;
+}

@@ -68,4 +68,18 @@ typedef struct rl_loads {
 uint32_t rl_bounded_find(const rl_ring *ring, uint64_t hash, const uint32_t *ranks,
                          const rl_loads *state, uint32_t *owner);
 
+/* The nodes that a key may not use. */
+typedef struct rl_left_out {
+    const uint32_t *positions; /* [count], distinct */
+    size_t count;
+    const uint64_t *bits;   /* a bit for every position; NULL if `positions` are few to search */
+    uint64_t all_shares;    /* the sum of all shares */
+    uint64_t usable_shares; /* the sum of those of the other nodes; Invariant: > 0 */
+} rl_left_out;
+
+/* The same among the other nodes. The total is that of their loads, and each of their shares is
+ * scaled by all_shares / usable_shares. *owner is RL_BOUNDED_FULL if none of them has a point. */
+uint32_t rl_bounded_find_among(const rl_ring *ring, uint64_t hash, const uint32_t *ranks,
+                               const rl_loads *state, const rl_left_out *left_out, uint32_t *owner);
+
 #endif

@@ -20,6 +20,10 @@ rl_chooser rl_chooser_in(void *memory, const rl_rule *rule) {
     return chooser;
 }
 
+void rl_chooser_leave_out(const rl_chooser *chooser, const uint64_t *excluded) {
+    memcpy(chooser->taken, excluded, taken_words(chooser->rule) * sizeof(uint64_t));
+}
+
 void rl_chooser_clear_tallies(const rl_chooser *chooser) {
     const rl_rule *rule = chooser->rule;
     memset(chooser->zones, 0, (rule->zone_count + rule->dc_count) * sizeof(rl_tally));
@@ -174,7 +178,7 @@ RL_INLINE int replicas(const rl_chooser chooser, rl_order *order, uint32_t *row,
     for (size_t at = 0; at < rule->total; at++) {
         const uint32_t position = row[at] = (uint32_t)chosen[at];
         clear_costs(&chooser, position);
-        chooser.taken[position / 64] = 0;
+        chooser.taken[position / 64] ^= (uint64_t)1 << position % 64;
     }
     return 0;
 }

@@ -10,8 +10,8 @@
  * The least cost follows from the zones that have nodes left, so a search ends at its first match.
  * The replicas are listed in the order met. Handoffs are further rounds among the remaining nodes.
  *
- * Excluded nodes must be missing from the order, and from the sizes of their zones. The caller owns
- * every buffer. */
+ * Excluded nodes must be missing from the sizes of their zones. They must also be missing from the
+ * order, unless the chooser leaves them out. The caller owns every buffer. */
 #ifndef RL_CHOOSER_H
 #define RL_CHOOSER_H
 
@@ -63,7 +63,7 @@ typedef struct rl_tally {
     uint32_t cursor; /* Invariant: the order has no node of the zone that is left before this step */
 } rl_tally;
 
-/* The working memory of one thread. Its bits and costs are all zero between two keys. */
+/* The working memory of one thread. Choosing replicas leaves its bits and costs as they were. */
 typedef struct rl_chooser {
     const rl_rule *rule;
     uint64_t *taken;      /* a bit for every position */
@@ -77,6 +77,9 @@ size_t rl_chooser_bytes(const rl_rule *rule);
 
 /* memory: rl_chooser_bytes(), aligned to 8. It need not be initialised. */
 rl_chooser rl_chooser_in(void *memory, const rl_rule *rule);
+
+/* Pass over the positions whose bits are set, as if they were taken. */
+void rl_chooser_leave_out(const rl_chooser *chooser, const uint64_t *excluded);
 
 /* Call this before using `zones` and `dcs`. The replicas of a key do not need them, and so do not
  * pay for clearing them in a fleet with thousands of zones. */

@@ -25,6 +25,15 @@ static size_t rank_after(const rl_placer *placer, uint32_t position) {
     return lo == placer->live_count ? 0 : lo;
 }
 
+int rl_placer_is_live(const rl_placer *placer, uint32_t position) {
+    if (placer->inner != NULL)
+        return rl_placer_is_live(placer->inner, position) && !rl_has_bit(placer->excluded, position);
+    if (placer->live == NULL) return position < placer->live_count;
+    if (placer->live_count == 0) return 0;
+    const size_t after = rank_after(placer, position);
+    return placer->live[(after == 0 ? placer->live_count : after) - 1] == position;
+}
+
 static void row_of(const rl_placer *placer, uint64_t hash, size_t wanted, uint32_t *out,
                    uint64_t *seen) {
     placer->owners(placer, &hash, 1, out);

@@ -18,12 +18,19 @@ typedef struct rl_placer rl_placer;
 struct rl_placer {
     rl_hasher hasher;
     size_t node_count;    /* every position is below it; Invariant: < 2**32 - 1 */
-    size_t live_count;    /* nodes of positive weight, and so the most replicas; Invariant: >= 1 */
+    size_t live_count;    /* nodes of positive weight, and so the most replicas; only a ring has 0 */
     const uint32_t *live; /* [live_count] their positions, ascending; NULL: all, live_count of them */
+    size_t draining_count; /* nodes of weight 0 that a key still meets, as in a table of partitions */
+    /* NULL, or the points of a ring (ring_placer.h), for kernels that walk them. */
+    const struct rl_ring_view *ring;
+    /* NULL, both; or this placer is `inner` without the positions whose bits are set (skipping.h).
+     * Then `live` is not set. */
+    const rl_placer *inner;
+    const uint64_t *excluded;
     /* out[i] = the position of the owner of hashes[i]; count < 2**32, here and below. */
     void (*owners)(const rl_placer *placer, const uint64_t *hashes, size_t count, uint32_t *out);
     /* out[i * wanted ...] = the first `wanted` <= live_count distinct positions for hashes[i],
-     * owner first.  seen: a bit for every position, all zero before and after. */
+     * owner first.  seen: rl_placer_seen_words() words, all zero before and after. */
     void (*replicas)(const rl_placer *placer, const uint64_t *hashes, size_t count, size_t wanted,
                      uint32_t *out, uint64_t *seen);
     /* The owners of words, hashed here so that hashes stay in registers; or NULL. */
@@ -37,6 +44,18 @@ struct rl_placer {
     void (*span_replicas)(const rl_placer *placer, const rl_span *spans, size_t count,
                           size_t wanted, uint32_t *out, uint64_t *seen);
 };
+
+/* The most distinct positions that a key can meet, and that `replicas` can be asked for. */
+RL_INLINE size_t rl_placer_met_max(const rl_placer *placer) {
+    return placer->live_count + placer->draining_count;
+}
+
+RL_INLINE size_t rl_has_bit(const uint64_t *bits, uint32_t position) {
+    return (size_t)(bits[position / 64] >> position % 64 & 1);
+}
+
+/* Whether keys can be placed on `position`. */
+int rl_placer_is_live(const rl_placer *placer, uint32_t position);
 
 /* spans[i] = the 8 little-endian bytes of words[i], which are put into `bytes`; it may be words
  * itself. */

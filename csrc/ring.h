@@ -46,9 +46,8 @@ typedef struct rl_ring {
 } rl_ring;
 
 /* A ring with what it takes to ask it for a key, for kernels that build on one. */
-#define RL_RING_CAPSULE "ringleader.ring"
 typedef struct rl_ring_view {
-    const rl_ring *ring; /* has a point */
+    const rl_ring *ring; /* has a point whenever it is asked */
     const rl_hasher *hasher;
     size_t id_bound;        /* every id is below it */
     const uint32_t *ranks;  /* [id_bound] id -> position; UINT32_MAX for an id that is free */

@@ -12,26 +12,8 @@ typedef struct pending {
     uint64_t hashes[CHUNK];
 } pending;
 
-RL_INLINE size_t has(const uint64_t *bits, uint32_t position) {
-    return (size_t)(bits[position / 64] >> position % 64 & 1);
-}
-
-RL_INLINE void mark(uint64_t *bits, uint32_t position) {
-    bits[position / 64] |= (uint64_t)1 << position % 64;
-}
-
-int rl_placer_is_live(const rl_placer *placer, uint32_t position) {
-    if (placer->live == NULL) return position < placer->live_count;
-    size_t lo = 0, hi = placer->live_count;
-    while (lo < hi) {
-        const size_t middle = lo + (hi - lo) / 2;
-        if (placer->live[middle] < position) {
-            lo = middle + 1;
-        } else {
-            hi = middle;
-        }
-    }
-    return lo < placer->live_count && placer->live[lo] == position;
+RL_INLINE size_t is_excluded(const rl_skipping *state, uint32_t position) {
+    return rl_has_bit(state->placer.excluded, position);
 }
 
 /* The rows of out[] that have an excluded node. No branch depends on them. */
@@ -40,7 +22,7 @@ RL_INLINE void collect(const rl_skipping *state, const uint64_t *hashes, size_t 
     size_t found = 0;
     for (size_t i = 0; i < count; i++) {
         size_t is_open = 0;
-        for (size_t r = 0; r < wanted; r++) is_open |= has(state->excluded, out[i * wanted + r]);
+        for (size_t r = 0; r < wanted; r++) is_open |= is_excluded(state, out[i * wanted + r]);
         open->rows[found] = (uint32_t)i;
         found += is_open;
     }
@@ -49,13 +31,17 @@ RL_INLINE void collect(const rl_skipping *state, const uint64_t *hashes, size_t 
 }
 
 /* Append `position` to row[0..found), unless it is excluded or there. Returns the new length.
- * `seen` marks the row; it is NULL if the row has room for one. */
+ * The row has room for one more. `seen` marks it, and may be NULL if it has room for only one.
+ * No branch depends on the position. */
 RL_INLINE size_t meet(const rl_skipping *state, uint32_t position, uint32_t *row, size_t found,
                       uint64_t *seen) {
-    if (has(state->excluded, position) || (seen != NULL && has(seen, position))) return found;
-    if (seen != NULL) mark(seen, position);
+    size_t is_new = is_excluded(state, position) ^ 1;
+    if (seen != NULL) {
+        is_new &= rl_has_bit(seen, position) ^ 1;
+        seen[position / 64] |= (uint64_t)is_new << position % 64;
+    }
     row[found] = position;
-    return found + 1;
+    return found + is_new;
 }
 
 static void unmark(const uint32_t *row, size_t count, uint64_t *seen) {
@@ -66,11 +52,12 @@ static void unmark(const uint32_t *row, size_t count, uint64_t *seen) {
 
 static void ring_row(const rl_skipping *state, uint64_t hash, size_t wanted, uint32_t *row,
                      uint64_t *seen) {
-    const rl_ring *ring = state->view.ring;
+    const rl_ring_view *view = state->placer.inner->ring;
+    const rl_ring *ring = view->ring;
     size_t point = rl_ring_find(ring, hash);
     for (size_t found = 0; found < wanted; point++) {
         if (point == ring->count) point = 0;
-        found = meet(state, state->view.ranks[ring->owners[point]], row, found, seen);
+        found = meet(state, view->ranks[ring->owners[point]], row, found, seen);
     }
     unmark(row, wanted, seen);
 }
@@ -93,7 +80,7 @@ static RL_NOINLINE uint32_t last_rehashed(const rl_placer *inner, uint64_t hash)
 
 static void rehashed_row(const rl_skipping *state, uint64_t hash, size_t wanted, uint32_t *row,
                          uint64_t *seen) {
-    const rl_placer *inner = state->inner;
+    const rl_placer *inner = state->placer.inner;
     size_t found = 0;
     uint32_t position;
     for (uint64_t turn = 0; found < wanted && turn <= RL_REHASHES_MAX; turn++) {
@@ -116,12 +103,12 @@ static void settle_rehashed(const rl_skipping *state, pending *open, uint32_t *o
     for (uint64_t turn = 1; open->count > 0 && turn <= RL_REHASHES_MAX; turn++) {
         size_t left = 0;
         for (size_t i = 0; i < open->count; i++) again[i] = rl_placer_rehash(open->hashes[i], turn);
-        state->inner->owners(state->inner, again, open->count, found);
+        state->placer.inner->owners(state->placer.inner, again, open->count, found);
         for (size_t i = 0; i < open->count; i++) {
             out[open->rows[i]] = found[i];
             open->rows[left] = open->rows[i];
             open->hashes[left] = open->hashes[i];
-            left += has(state->excluded, found[i]);
+            left += is_excluded(state, found[i]);
         }
         open->count = left;
     }
@@ -131,38 +118,42 @@ static void settle_rehashed(const rl_skipping *state, pending *open, uint32_t *o
 
 /* --- any other placer ----------------------------------------------------------------------- */
 
-static size_t seen_words(const rl_skipping *state) { return state->inner->node_count / 64 + 1; }
+static size_t seen_words(const rl_skipping *state) {
+    return state->placer.inner->node_count / 64 + 1;
+}
 
 static size_t candidates_max(const rl_skipping *state) {
-    return state->met_max > CANDIDATES_MIN ? state->met_max : CANDIDATES_MIN;
+    const size_t met_max = rl_placer_met_max(state->placer.inner);
+    return met_max > CANDIDATES_MIN ? met_max : CANDIDATES_MIN;
 }
 
 size_t rl_skipping_room_bytes(const rl_skipping *state) {
-    if (state->inner == NULL || state->rehashes) return 0;
+    if (state->placer.inner->ring != NULL || state->rehashes) return 0;
     return seen_words(state) * sizeof(uint64_t) + candidates_max(state) * sizeof(uint32_t);
 }
 
 /* Ask for ever more replicas, until enough of them are not excluded. */
 static void settle_widening(const rl_skipping *state, pending *open, size_t wanted, uint32_t *out) {
     if (open->count == 0) return;
+    const rl_placer *inner = state->placer.inner;
     void *own = malloc(rl_skipping_room_bytes(state));
     uint64_t *seen = own != NULL ? own : state->borrow_spare(state);
     uint32_t *candidates = (uint32_t *)(seen + seen_words(state));
     memset(seen, 0, seen_words(state) * sizeof *seen);
     for (size_t width = wanted + 1; open->count > 0; width *= 2) {
-        const int is_last = width >= state->met_max;
-        if (is_last) width = state->met_max;
+        const int is_last = width >= rl_placer_met_max(inner);
+        if (is_last) width = rl_placer_met_max(inner);
         const size_t together = candidates_max(state) / width;
         size_t left = 0;
         for (size_t lo = 0; lo < open->count; lo += together) {
             const size_t size = open->count - lo < together ? open->count - lo : together;
-            state->inner->replicas(state->inner, open->hashes + lo, size, width, candidates, seen);
+            inner->replicas(inner, open->hashes + lo, size, width, candidates, seen);
             for (size_t i = 0; i < size; i++) {
                 uint32_t *met = candidates + i * width, *row = out + open->rows[lo + i] * wanted;
                 size_t found = 0;
                 for (size_t r = 0; r < width; r++) {
                     met[found] = met[r];
-                    found += !has(state->excluded, met[r]);
+                    found += !is_excluded(state, met[r]);
                 }
                 /* Like a table of partitions, repeat the first node where there are too few. */
                 for (size_t r = 0; r < wanted; r++) row[r] = met[r < found ? r : 0];
@@ -180,7 +171,7 @@ static void settle_widening(const rl_skipping *state, pending *open, size_t want
 /* --- the placer ----------------------------------------------------------------------------- */
 
 static void settle_owners(const rl_skipping *state, pending *open, uint32_t *out) {
-    if (state->inner == NULL) {
+    if (state->placer.inner->ring != NULL) {
         for (size_t i = 0; i < open->count; i++)
             ring_row(state, open->hashes[i], 1, out + open->rows[i], NULL);
     } else if (state->rehashes) {
@@ -206,12 +197,7 @@ static void owners(const rl_placer *placer, const uint64_t *hashes, size_t count
         copy_rows(state, hashes, count, 1, out);
         return;
     }
-    if (state->inner != NULL) {
-        state->inner->owners(state->inner, hashes, count, out);
-    } else {
-        rl_ring_owners(state->view.ring, hashes, count, out);
-        if (!state->view.ids_are_positions) rl_map_u32(out, count, state->view.ranks);
-    }
+    state->placer.inner->owners(state->placer.inner, hashes, count, out);
     for (size_t lo = 0; lo < count; lo += CHUNK) {
         collect(state, hashes + lo, count - lo < CHUNK ? count - lo : CHUNK, 1, out + lo, &open);
         settle_owners(state, &open, out + lo);
@@ -229,13 +215,13 @@ static void replicas(const rl_placer *placer, const uint64_t *hashes, size_t cou
             copy_rows(state, hashes, count, wanted, out);
         return;
     }
-    if (state->inner == NULL || state->rehashes) {
+    if (state->placer.inner->ring != NULL || state->rehashes) {
         for (size_t i = 0; i < count; i++)
             (state->rehashes ? rehashed_row : ring_row)(state, hashes[i], wanted, out + i * wanted,
                                                         seen);
         return;
     }
-    state->inner->replicas(state->inner, hashes, count, wanted, out, seen);
+    state->placer.inner->replicas(state->placer.inner, hashes, count, wanted, out, seen);
     for (size_t lo = 0; lo < count; lo += CHUNK) {
         const size_t size = count - lo < CHUNK ? count - lo : CHUNK;
         collect(state, hashes + lo, size, wanted, out + lo * wanted, &open);
@@ -258,7 +244,7 @@ void rl_skipping_tabulate(rl_skipping *state, uint32_t power, size_t width, uint
 }
 
 void rl_skipping_init(rl_skipping *state) {
-    state->placer.hasher = state->inner != NULL ? state->inner->hasher : *state->view.hasher;
+    state->placer.hasher = state->placer.inner->hasher;
     state->placer.owners = owners;
     state->placer.replicas = replicas;
 }

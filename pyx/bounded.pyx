@@ -4,15 +4,21 @@ cimport cython
 from cpython.number cimport PyIndex_Check
 from cpython.pycapsule cimport PyCapsule_GetPointer
 from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t
+from libc.stdlib cimport calloc, free
 
+from csrc.blocks cimport rl_key_block, rl_key_block_hash, rl_visit_blocks
 from csrc.bounded cimport (
-    RL_BOUNDED_FULL, rl_bounded_count, rl_bounded_divert, rl_bounded_find, rl_bounded_sizes,
-    rl_bounded_surplus, rl_loads, rl_ranked,
+    RL_BOUNDED_FULL, rl_bounded_count, rl_bounded_divert, rl_bounded_find, rl_bounded_find_among,
+    rl_bounded_sizes, rl_bounded_surplus, rl_left_out, rl_loads, rl_ranked,
 )
-from csrc.hash cimport rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_hasher, rl_span
-from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
+from csrc.excluding cimport (
+    RL_FEW_NAMES_MAX, rl_few_names, rl_few_names_free, rl_few_names_of, rl_prepared_table,
+)
+from csrc.hash cimport rl_hash_bytes, rl_hasher, rl_span
+from csrc.keys cimport RL_KEYS_CAPSULE, rl_keys, rl_scratch
+from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
-from csrc.ring cimport RL_RING_CAPSULE, rl_ring_owners, rl_ring_view
+from csrc.ring cimport rl_ring_owners, rl_ring_view
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from csrc.tablecell cimport rl_cell_take
 
@@ -27,6 +33,7 @@ from ringleader.errors import (
     NodeTypeError,
     NodesFull,
 )
+from ringleader.limits import EXCLUSIONS_CACHED_MAX
 
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
@@ -48,54 +55,41 @@ def simd_force(int level):
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
+cdef const rl_ring_view *_ring_of(table) except NULL:
+    cdef const rl_placer *placer = <const rl_placer *>PyCapsule_GetPointer(
+        table.capsule, RL_PLACER_CAPSULE
+    )
+    if placer.ring == NULL:
+        raise ValueError("the table is not that of a ring")
+    return placer.ring
+
+
 # --- whole columns --------------------------------------------------------------------------
 
-cdef bint _hash_blocks(
-    const rl_keys *keys, const rl_hasher *hasher, uint64_t *out, size_t at, size_t stop,
-    rl_scratch *scratch,
-) noexcept nogil:
-    cdef uint64_t buffer[RL_BLOCK_KEYS]
-    cdef rl_span spans[RL_BLOCK_KEYS]
-    cdef const uint64_t *words
-    cdef size_t size
-    while at < stop:
-        size = min(stop - at, <size_t>RL_BLOCK_KEYS)
-        if keys.is_words:
-            words = keys.words(keys, at, size, buffer, scratch)
-            if words == NULL:
-                return False
-            rl_hash_words(hasher, words, size, out + at)
-        else:
-            size = keys.spans(keys, at, size, spans, scratch)
-            if size == 0:
-                return False
-            rl_hash_spans(hasher, spans, size, out + at)
-        at += size
-    return True
+ctypedef struct Hashing:
+    const rl_hasher *hasher
+    uint64_t *out
+
+
+cdef int _hash_block(void *context, rl_key_block *block) noexcept nogil:
+    cdef const Hashing *hashing = <Hashing *>context
+    rl_key_block_hash(block, hashing.hasher, hashing.out + block.at)
+    return 0
 
 
 def hash_keys(table not None, column not None, uint64_t[::1] out not None,
               Py_ssize_t lo, Py_ssize_t hi):
     """Set out[lo:hi] to the ring's hashes of the column's keys [lo, hi)."""
-    ring = table.capsule
-    cdef const rl_ring_view *view = <const rl_ring_view *>PyCapsule_GetPointer(
-        ring, RL_RING_CAPSULE
-    )
+    cdef const rl_ring_view *view = _ring_of(table)
     capsule = column.capsule
     cdef const rl_keys *keys = <const rl_keys *>PyCapsule_GetPointer(capsule, RL_KEYS_CAPSULE)
     cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
-    cdef bint done
     if not 0 <= lo <= hi <= len(column) or hi > out.shape[0]:
         raise ValueError("the range lies outside the column or out")
     if lo == hi:
         return
-    if keys.needs_gil:
-        done = _hash_blocks(keys, view.hasher, &out[0], <size_t>lo, <size_t>hi, &scratch)
-    else:
-        with nogil:
-            done = _hash_blocks(keys, view.hasher, &out[0], <size_t>lo, <size_t>hi, &scratch)
-    rl_scratch_free(&scratch)
-    if not done:
+    cdef Hashing hashing = Hashing(view.hasher, &out[0])
+    if not rl_visit_blocks(keys, <size_t>lo, <size_t>hi, 0, &scratch, _hash_block, &hashing):
         column.raise_error(scratch.error, scratch.error_index)
 
 
@@ -150,10 +144,7 @@ def assign(
     `room` has the capacity of each position. The total must be at least the number of keys. Nodes
     without points have no capacity.
     """
-    ring = table.capsule
-    cdef const rl_ring_view *view = <const rl_ring_view *>PyCapsule_GetPointer(
-        ring, RL_RING_CAPSULE
-    )
+    cdef const rl_ring_view *view = _ring_of(table)
     cdef size_t count = <size_t>hashes.shape[0], id_bound = view.id_bound, i, surplus_count = 0
     cdef uint64_t[::1] by_id = np.zeros(id_bound, dtype=np.uint64)
     cdef uint64_t[:, ::1] diverted
@@ -205,7 +196,7 @@ cdef class _State:
     """
 
     cdef object source  # the table, or another object that changes when the locator does
-    cdef object capsule
+    cdef object table  # keeps the view alive
     cdef const rl_ring_view *view  # NULL if the locator is not a ring
     cdef const uint32_t *ranks
     cdef tuple names
@@ -218,6 +209,51 @@ cdef class _State:
     cdef Py_ssize_t present
     cdef uint64_t departed  # Invariant: the sum of loads[present:]
     cdef Py_ssize_t open_count  # Invariant: the slots below `present` that are below their limits
+    cdef uint64_t all_shares  # their sum, or 0 if it is too large
+    cdef list left_out  # a cell of pairs as in excluding.h: a frozen set of names, and its _LeftOut
+
+
+@cython.final
+cdef class _LeftOut:
+    """The present slots of a state that a frozen set names. It never changes."""
+
+    cdef rl_left_out c
+    cdef object names
+
+    def __cinit__(self, _State state not None, names not None):
+        cdef uint32_t *slots = <uint32_t *>calloc(<size_t>len(names) + 1, sizeof(uint32_t))
+        cdef uint64_t *bits = <uint64_t *>calloc(<size_t>state.present // 64 + 1, sizeof(uint64_t))
+        cdef size_t at
+        self.c.positions, self.c.bits, self.names = slots, bits, names
+        if slots == NULL or bits == NULL:
+            raise MemoryError()
+        _list_slots(&self.c, slots, state, names, True)
+        for at in range(self.c.count):
+            bits[slots[at] // 64] |= <uint64_t>1 << slots[at] % 64
+
+    def __dealloc__(self):
+        free(<void *>self.c.positions)
+        free(<void *>self.c.bits)
+
+
+cdef int _list_slots(
+    rl_left_out *left_out, uint32_t *slots, _State state, names, bint are_distinct
+) except -1:
+    """Fill `left_out`, apart from its bits. `slots` has room for all `names`."""
+    cdef Py_ssize_t slot
+    cdef size_t at, count = 0
+    left_out.all_shares = left_out.usable_shares = state.all_shares
+    for name in names:
+        slot = state.slots.get(name, state.present)
+        at = count if are_distinct else 0
+        while at < count and slots[at] != slot:
+            at += 1
+        if slot < state.present and at == count:
+            slots[count] = <uint32_t>slot
+            count += 1
+            left_out.usable_shares -= state.shares[slot]
+    left_out.positions, left_out.count = slots, count
+    return 0
 
 
 cdef inline bint _is_nothing(exclude) except -1:
@@ -232,8 +268,8 @@ cdef class LoadsBase:
 
     No Python code runs between reading and changing a counter. Without a GIL, the object is locked
     meanwhile. The subclass provides `_source()`, an object that changes with the locator,
-    `_follow(source)`, which calls `_bind` with the locator's current nodes, and `_acquire_slowly`
-    for every call but that of a whole ring.
+    `_follow(source)`, which calls `_bind` with the locator's current nodes, `_names_in(exclude)`,
+    and `_acquire_slowly` for tenants, for locators that are not rings, and for rare cases.
     """
 
     cdef object _locator
@@ -281,10 +317,7 @@ cdef class LoadsBase:
         state.view = NULL
         state.ranks = NULL
         if table is not None:
-            state.capsule = table.capsule
-            state.view = <const rl_ring_view *>PyCapsule_GetPointer(
-                state.capsule, RL_RING_CAPSULE
-            )
+            state.table, state.view = table, _ring_of(table)
             if not state.view.ids_are_positions:
                 state.ranks = state.view.ranks
         state.names = names
@@ -298,7 +331,9 @@ cdef class LoadsBase:
         state.bounds = rl_loads(
             &state.loads[0], &state.shares[0], &state.limits[0], whole, margin, 0
         )
-        state.nodes = (source, state.slots, tuple(shares), sum(shares), whole)
+        all_shares = sum(shares)
+        state.all_shares, state.left_out = all_shares if all_shares >> 64 == 0 else 0, [()]
+        state.nodes = (source, state.slots, tuple(shares), all_shares, whole)
         with cython.critical_section(self):
             old = self._now()
             if old.source is not before or len(old.names) != places.shape[0]:
@@ -360,8 +395,10 @@ cdef class LoadsBase:
         cdef uint32_t slot, owner
         if state.view == NULL:
             state = self._current()
-        if state.view == NULL or tenant is not None or size is not None or not _is_nothing(exclude):
+        if state.view == NULL or tenant is not None or size is not None:
             return self._acquire_slowly(key, exclude, tenant, size)
+        if not _is_nothing(exclude):
+            return self._acquire_without(key, exclude)
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
         value = _hash(state.view.hasher, key)  # the same for every table of a ring
@@ -380,6 +417,54 @@ cdef class LoadsBase:
             if state.view == NULL:  # the ring has lost its last node, so no slot was open
                 return self._acquire_slowly(key, None, None, None)
             raise NodesFull()
+
+    cdef _LeftOut _left_out(self, _State state, exclude):
+        """The slots of these nodes. The state keeps those of the last sets."""
+        found = rl_prepared_table(state.left_out, exclude, None)
+        if found is not None:
+            return <_LeftOut>found
+        names = self._names_in(exclude)
+        found = _LeftOut(state, names)
+        known = exclude if type(exclude) is frozenset else names  # found by its identity
+        pairs = ((known, found), *rl_cell_take(state.left_out))
+        state.left_out[0] = pairs[:EXCLUSIONS_CACHED_MAX]
+        return <_LeftOut>found
+
+    cdef object _acquire_without(self, key, exclude):
+        """`acquire` on a ring, with excluded nodes. Python has all cases without a result."""
+        cdef _State state = self._current()
+        cdef uint32_t few[RL_FEW_NAMES_MAX]
+        cdef rl_few_names given
+        cdef Py_ssize_t at
+        cdef rl_left_out left_out
+        cdef _LeftOut kept
+        cdef uint32_t slot, owner
+        if state.view == NULL or state.all_shares == 0 or state.open_count == 0:
+            return self._acquire_slowly(key, exclude, None, None)
+        if rl_few_names_of(&given, exclude, RL_FEW_NAMES_MAX):
+            try:
+                names = [<object>given.names[at] for at in range(given.count)]
+            finally:
+                rl_few_names_free(&given)
+            left_out.bits = NULL
+            _list_slots(&left_out, few, state, names, False)
+        else:
+            kept = self._left_out(state, exclude)
+            left_out, names = kept.c, kept.names  # `exclude` may be an iterator
+        if left_out.usable_shares == 0:
+            return self._acquire_slowly(key, names, None, None)
+        if self._int_key is not None and PyIndex_Check(key):
+            key = self._int_key(key)
+        cdef uint64_t value = _hash(state.view.hasher, key)
+        with cython.critical_section(self):
+            if self._now() is state:
+                slot = rl_bounded_find_among(
+                    state.view.ring, value, state.ranks, &state.bounds, &left_out, &owner
+                )
+                if slot != RL_BOUNDED_FULL:
+                    self._add(state, slot, slot != owner)
+                    return state.names[slot]
+        return self._acquire_slowly(key, names, None, None)
 
     def _nodes(self):
         """(source, slots by name, shares by slot, their sum, whole) of the locator as it is now."""

@@ -1,19 +1,130 @@
 /* The quick ways to answer a lookup with `exclude` or a policy. Python has all others, and makes
- * what the cells hold (placement/exclusion.py, placement/policies.py). */
+ * what the cells hold (placement/exclusion.py, placement/policies.py).
+ *
+ * Another thread may change `exclude` at any time. With a GIL, it cannot do so while no Python code
+ * runs. Without one, a collection that can change is copied or compared in one step. */
 #ifndef RL_EXCLUDING_H
 #define RL_EXCLUDING_H
 
 #include "tablecell.h"
 
-/* A larger frozen set is known by its identity alone. Python then keeps it in place of its equal. */
-#define RL_FROZEN_COMPARED_MAX 8
+/* So few names are read again in each call. A larger frozen set is known by its identity alone, and
+ * Python then keeps it in place of its equal. */
+#define RL_FEW_NAMES_MAX 8
+
+static inline int rl_is_dict_or_keys(PyObject *exclude) {
+    return PyDict_CheckExact(exclude) || Py_IS_TYPE(exclude, &PyDictKeys_Type);
+}
+
+/* The next item of a set that nobody changes, borrowed, or NULL after the last. *at begins as 0.
+ * An iterator would cost as much as a lookup. */
+static inline PyObject *rl_set_next(PyObject *set, Py_ssize_t *at) {
+    while (*at <= ((PySetObject *)set)->mask) {
+        const setentry *entry = ((PySetObject *)set)->table + (*at)++;
+        if (entry->key != NULL && entry->hash != -1) return entry->key; /* -1: it was removed */
+    }
+    return NULL;
+}
+
+static inline int rl_is_built_in(PyObject *exclude) {
+    return PyAnySet_CheckExact(exclude) || PyList_CheckExact(exclude) ||
+           PyTuple_CheckExact(exclude) || rl_is_dict_or_keys(exclude);
+}
+
+/* 1 if `exclude` is a built-in collection of plain str without `name`, else 0; -1 on an error. */
+static int rl_surely_lacks(PyObject *exclude, PyObject *name) {
+    if (!rl_is_built_in(exclude)) return 0;
+    PyObject *items = PySequence_List(exclude); /* in one step */
+    if (items == NULL) return -1;
+    const Py_hash_t hash = PyUnicode_Type.tp_hash(name);
+    int lacks = 1;
+    for (Py_ssize_t at = 0; lacks && at < PyList_GET_SIZE(items); at++) {
+        PyObject *item = PyList_GET_ITEM(items, at);
+        lacks = PyUnicode_CheckExact(item) && PyUnicode_Type.tp_hash(item) != hash;
+    }
+    Py_DECREF(items);
+    return lacks;
+}
+
+/* The plain str of a small built-in collection. Searching them costs less than asking it. */
+typedef struct rl_few_names {
+    Py_ssize_t count;
+    PyObject *names[RL_FEW_NAMES_MAX]; /* strong references */
+} rl_few_names;
+
+static inline void rl_few_names_free(rl_few_names *few) {
+    while (few->count > 0) Py_DECREF(few->names[--few->count]);
+}
+
+/* Returns 1 and fills `few` if `exclude` is a built-in collection of at most `count_max` <=
+ * RL_FEW_NAMES_MAX plain str. Otherwise it returns 0, or -1 on an error, and `few` is empty. */
+static inline int rl_few_names_of(rl_few_names *few, PyObject *exclude, Py_ssize_t count_max) {
+    few->count = 0;
+    if (!rl_is_built_in(exclude) || PyObject_Size(exclude) > count_max) return 0;
+    const int is_keys = !RL_FREE_THREADED && rl_is_dict_or_keys(exclude);
+    PyObject *source = is_keys            ? PyObject_GetIter(exclude)
+                       : RL_FREE_THREADED ? PySequence_List(exclude)
+                                          : Py_NewRef(exclude);
+    if (source == NULL) return -1;
+    /* An allocation may have run the garbage collector, and so another thread. */
+    const Py_ssize_t count = PyObject_Size(is_keys ? exclude : source);
+    int fits = count <= count_max;
+    for (Py_ssize_t at = 0; fits && few->count < count;) {
+        PyObject *item;
+        if (is_keys) {
+            item = PyIter_Next(source);
+        } else if (PyAnySet_CheckExact(source)) {
+            item = Py_XNewRef(rl_set_next(source, &at));
+        } else {
+            item = Py_NewRef(PySequence_Fast_ITEMS(source)[at++]);
+        }
+        if (item != NULL) few->names[few->count++] = item;
+        fits = item != NULL && PyUnicode_CheckExact(item);
+    }
+    Py_DECREF(source);
+    if (fits) return 1;
+    rl_few_names_free(few);
+    return PyErr_Occurred() ? -1 : 0;
+}
+
+/* Whether the str `name` is one of them. */
+static inline int rl_few_names_have(const rl_few_names *few, PyObject *name) {
+    for (Py_ssize_t at = 0; at < few->count; at++) {
+        PyObject *other = few->names[at];
+        if (other == name) return 1;
+        if (PyUnicode_Type.tp_hash(other) == PyUnicode_Type.tp_hash(name) &&
+            PyUnicode_Compare(other, name) == 0)
+            return 1;
+    }
+    return 0;
+}
+
+/* Whether a dict, or the view of its keys, has exactly the `names`; -1 on an error. */
+static int rl_has_just_keys(PyObject *keys, PyObject *names) {
+    if (PyObject_Size(keys) != PySet_GET_SIZE(names)) return 0;
+    if (RL_FREE_THREADED) {
+        PyObject *listed = PySequence_List(keys);
+        PyObject *given = listed == NULL ? NULL : PyFrozenSet_New(listed);
+        const int is_equal = given == NULL ? -1 : PyObject_RichCompareBool(given, names, Py_EQ);
+        Py_XDECREF(listed);
+        Py_XDECREF(given);
+        return is_equal;
+    }
+    int has = 1;
+    Py_ssize_t at = 0;
+    for (Py_ssize_t left = PySet_GET_SIZE(names); has == 1 && left > 0; left--) {
+        PyObject *name = rl_set_next(names, &at);
+        has = PyUnicode_CheckExact(name) ? PySequence_Contains(keys, name) : 0;
+    }
+    return has;
+}
 
 /* Whether `exclude` is a built-in collection of exactly the `names`; -1 on an error. */
 static int rl_has_just(PyObject *exclude, PyObject *names) {
     const Py_ssize_t size = PySet_GET_SIZE(names);
-    if (PySet_CheckExact(exclude) ||
-        (PyFrozenSet_CheckExact(exclude) && size <= RL_FROZEN_COMPARED_MAX))
+    if (PySet_CheckExact(exclude) || (PyFrozenSet_CheckExact(exclude) && size <= RL_FEW_NAMES_MAX))
         return PySet_Size(exclude) == size ? PyObject_RichCompareBool(exclude, names, Py_EQ) : 0;
+    if (rl_is_dict_or_keys(exclude)) return rl_has_just_keys(exclude, names);
     if (!(PyList_CheckExact(exclude) || PyTuple_CheckExact(exclude)) ||
         PySequence_Size(exclude) != size)
         return 0;
@@ -31,8 +142,8 @@ static int rl_has_just(PyObject *exclude, PyObject *names) {
     return 0;
 }
 
-/* A table's cell `prepared` holds a tuple of pairs: a frozen set of names, and the table without
- * them. There, None stands for the table `own`, which must not refer to itself.
+/* A table's cells `prepared` and `skipping` hold a tuple of pairs: a frozen set of names, and the
+ * table without them. There, None stands for the table `own`, which must not refer to itself.
  * Returns a new reference to the table for `exclude`, or else to None. */
 static inline PyObject *rl_prepared_table(PyObject *cell, PyObject *exclude, PyObject *own) {
     PyObject *pairs = rl_cell_take(cell), *table = Py_None;
@@ -93,25 +204,6 @@ static inline PyObject *rl_policy_method(PyObject *cell, PyObject *policies, PyO
     PyObject *found = Py_NewRef(answers ? PyTuple_GET_ITEM(recent, method) : Py_None);
     Py_DECREF(recent);
     return found;
-}
-
-/* 1 if `exclude` is a built-in collection of plain str without `name`, else 0; -1 on an error. */
-static int rl_surely_lacks(PyObject *exclude, PyObject *name) {
-    if (!PyAnySet_CheckExact(exclude) && !PyList_CheckExact(exclude) &&
-        !PyTuple_CheckExact(exclude))
-        return 0;
-    PyObject *items = PyObject_GetIter(exclude), *item;
-    if (items == NULL) return -1;
-    int are_names = 1;
-    while (are_names && (item = PyIter_Next(items)) != NULL) {
-        are_names = PyUnicode_CheckExact(item);
-        Py_DECREF(item);
-    }
-    Py_DECREF(items);
-    if (PyErr_Occurred()) return -1;
-    if (!are_names) return 0;
-    const int has = PySequence_Contains(exclude, name);
-    return has < 0 ? -1 : !has;
 }
 
 #endif

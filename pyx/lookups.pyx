@@ -2,7 +2,7 @@
 
 `DirectPath` decorates these methods of `Located` and of `Snapshot`. A compiled method answers a
 call by itself if the keys are exactly a built-in collection, a generator or a NumPy array, there is
-one thread, and nulls are refused. With `exclude`, its table must be prepared. The method passes
+one thread, and nulls are refused. With `exclude`, its table must be in a cell. The method passes
 any other call on to the method that it decorates, which gives the same results and errors. Both
 take a locator's table from `self.table`, which a subclass may override.
 """
@@ -23,12 +23,12 @@ from csrc.direct cimport (
     rl_few_texts, rl_few_texts_init, rl_table_calls,
 )
 from csrc.excluding cimport rl_prepared_table
-from csrc.keys cimport RL_BLOCK_KEYS, rl_keys, rl_scratch, rl_scratch_free
+from csrc.keys cimport RL_BLOCK_KEYS, rl_keys, rl_scratch
 
 from itertools import chain, islice
 
 from ringleader.errors import ColumnError, KeyTypeError
-from ringleader.limits import ITERATOR_CHUNK_KEYS, KERNEL_RUN_KEYS
+from ringleader.limits import EXCLUSIONS_FEW_KEYS, ITERATOR_CHUNK_KEYS, KERNEL_RUN_KEYS
 
 cdef extern from "pyarrays.h":
     enum: NPY_INTP
@@ -64,6 +64,7 @@ cdef extern from *:
 cdef enum:
     RANK_SORT_KEYS_MAX = 16  # a multiple of 4
 
+cdef Py_ssize_t few_keys = EXCLUSIONS_FEW_KEYS
 cdef size_t run_keys = KERNEL_RUN_KEYS
 cdef Py_ssize_t chunk_keys = ITERATOR_CHUNK_KEYS
 
@@ -97,7 +98,6 @@ cdef class DirectPath:
 
     cdef object _kernels
     cdef const rl_column_calls *_columns
-    cdef const rl_table_calls *_rings
     cdef const rl_table_calls *_placers
     cdef const rl_table_calls *_snapshots
 
@@ -118,14 +118,13 @@ cdef class DirectPath:
         self._columns = <rl_column_calls *>PyCapsule_GetPointer(
             self._kernels.keys._calls, RL_COLUMN_CALLS_CAPSULE
         )
-        self._rings = _table_calls(self._kernels.ring)
         self._placers = _table_calls(self._kernels.placer)
         self._snapshots = _table_calls(self._kernels.snapshot)
         return 0
 
-    cdef object _table_of(self, Call *call, locator, exclude):
+    cdef object _table_of(self, Call *call, locator, keys, exclude):
         """Fill the functions of `call`, and return the table. A snapshot is its own table."""
-        if not (self._columns and self._rings and self._placers and self._snapshots):
+        if not (self._columns and self._placers and self._snapshots):
             self._load()
         call.columns, call.table = self._columns, NULL
         call.is_snapshot = PyObject_TypeCheck(locator, self._snapshots.type)
@@ -134,10 +133,8 @@ cdef class DirectPath:
             return locator
         table = locator.table
         if exclude is not None:
-            table = rl_prepared_table(<list?>table.prepared, exclude, table)  # or None
-        if Py_TYPE(table) == self._rings.type:
-            call.table = self._rings
-        elif Py_TYPE(table) == self._placers.type:
+            table = _without(table, keys, exclude)
+        if Py_TYPE(table) == self._placers.type:
             call.table = self._placers
         return table
 
@@ -152,6 +149,14 @@ cdef class DirectPath:
         except (KeyTypeError, ColumnError):  # an empty array may have any type
             return None
         return column if call.keys.count <= UINT32_MAX else None
+
+
+cdef object _without(table, keys, exclude):
+    """The table for these keys without these nodes, or None if Python has to find it."""
+    other = rl_prepared_table(<list?>table.prepared, exclude, table)
+    if other is None and (type(keys) is list or type(keys) is tuple) and len(keys) <= few_keys:
+        return rl_prepared_table(<list?>table.skipping, exclude, table)
+    return other
 
 
 cdef inline bint _is_direct(const Call *call, threads, nulls) except -1:
@@ -194,7 +199,7 @@ def _lookup(DirectPath path, general):
     def lookup(self, keys, out=None, threads=1, nulls="refuse", *, exclude=None):
         cdef Call call
         cdef uint32_t positions[RL_BLOCK_KEYS]
-        table = path._table_of(&call, self, exclude)
+        table = path._table_of(&call, self, keys, exclude)
         if _is_direct(&call, threads, nulls):
             keys = _listed(keys)
         column = path._open(&call, keys, threads, nulls)
@@ -219,7 +224,7 @@ def _lookup_names(DirectPath path, general):
         cdef uint32_t few[RL_FEW_TEXTS_MAX]
         cdef Py_ssize_t count = -1
         if to is None or (type(to) is str and <str>to == "numpy"):
-            table = path._table_of(&call, self, exclude)
+            table = path._table_of(&call, self, keys, exclude)
             if _is_direct(&call, threads, nulls):
                 keys = _listed(keys)
                 count = _find_few(&call, table, keys, few)
@@ -245,7 +250,7 @@ def _group_keys(DirectPath path, general):
         cdef uint32_t *positions
         cdef size_t count
         if rows is False or rows is True:
-            table = path._table_of(&call, self, exclude)
+            table = path._table_of(&call, self, keys, exclude)
             if _is_direct(&call, threads, nulls):
                 if rows is True:
                     keys = _listed(keys)
@@ -312,7 +317,6 @@ cdef int _find(const Call *call, locator, table, column, uint32_t *out) except -
     while True:
         hi = min(count, lo + run_keys)
         done = call.table.owners(table, call.keys, out, lo, hi, &scratch)
-        rl_scratch_free(&scratch)
         if not done:
             (table._check_wanted if call.is_snapshot else table.check_wanted)(1)
             column.raise_error(scratch.error, scratch.error_index)

@@ -10,7 +10,9 @@ from csrc.mapped cimport (
     RL_MAPPED_ALIGNMENT, rl_mapped, rl_mapped_newer, rl_mapped_no_memory, rl_mapped_parse,
     rl_mapped_size, rl_mapped_write,
 )
-from csrc.ring cimport RL_RING_CAPSULE, rl_ring_view
+from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer
+from csrc.ring cimport rl_ring_view
+from csrc.ring_placer cimport rl_ring_placer_init
 from csrc.simd cimport rl_simd, rl_simd_force
 
 from ringleader.errors import FormatError, LimitError, VersionError
@@ -24,11 +26,18 @@ def simd_force(int level):
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
+cdef const rl_ring_view *_ring_of(table) except NULL:
+    cdef const rl_placer *placer = <const rl_placer *>PyCapsule_GetPointer(
+        table.capsule, RL_PLACER_CAPSULE
+    )
+    if placer.ring == NULL:
+        raise ValueError("the table is not that of a ring")
+    return placer.ring
+
+
 def encode(table, uint32_t int_keys):
     """The file for a ring's table, which has a point. `int_keys` is the file's number for it."""
-    cdef const rl_ring_view *view = <const rl_ring_view *>PyCapsule_GetPointer(
-        table.capsule, RL_RING_CAPSULE
-    )
+    cdef const rl_ring_view *view = _ring_of(table)
     cdef list encoded = [name.encode() + b"\0" for name in table.names]
     cdef bytes names = b"".join(encoded)
     if len(names) > UINT32_MAX:
@@ -48,34 +57,42 @@ def encode(table, uint32_t int_keys):
 
 def hash_kind(table):
     """The number of the hash of a ring's table, which has a point."""
-    return (<const rl_ring_view *>PyCapsule_GetPointer(table.capsule, RL_RING_CAPSULE)).hasher.kind
+    return _ring_of(table).hasher.kind
 
 
 @cython.final
-cdef class Table:
-    """The ring in the bytes of a file, which it keeps alive. Only `parse` makes one."""
+cdef class State:
+    """The ring in the bytes of a file, which it keeps alive. Only `parse` makes one.
+
+    It serves only snapshots, so its placer does not list the live positions.
+    """
 
     cdef rl_mapped _mapped
+    cdef rl_placer _placer
     cdef object _bytes
     cdef readonly object capsule
-    cdef readonly Py_ssize_t live_count
+
+    @property
+    def nbytes(self):
+        """Bytes of the file."""
+        return len(self._bytes)
 
 
 def parse(const unsigned char[::1] data not None):
-    """Check a file, and return its table, its names, and its number for `int_keys`.
+    """Check a file, and return its state, its names, and its number for `int_keys`.
 
     The bytes must not change afterwards. They are copied only if they are not aligned.
     """
-    cdef Table table = Table()
-    cdef rl_mapped *mapped = &table._mapped
+    cdef State state = State()
+    cdef rl_mapped *mapped = &state._mapped
     cdef size_t size = <size_t>data.shape[0], position
     cdef const unsigned char *start = &data[0] if size else NULL
     cdef const char *problem
     cdef unsigned char *copy
-    table._bytes = data
+    state._bytes = data
     if <uintptr_t>start % RL_MAPPED_ALIGNMENT:
-        table._bytes = bytearray(size + RL_MAPPED_ALIGNMENT - 1)
-        copy = <bytearray>table._bytes
+        state._bytes = bytearray(size + RL_MAPPED_ALIGNMENT - 1)
+        copy = <bytearray>state._bytes
         copy += (0 - <uintptr_t>copy) % RL_MAPPED_ALIGNMENT
         start = <const unsigned char *>memcpy(copy, start, size)
     with nogil:
@@ -84,10 +101,11 @@ def parse(const unsigned char[::1] data not None):
         raise MemoryError(problem.decode())
     if problem != NULL:
         raise (VersionError if problem == rl_mapped_newer else FormatError)(problem.decode())
-    table.capsule = PyCapsule_New(&mapped.view, RL_RING_CAPSULE, NULL)
-    table.live_count = mapped.live_count
+    rl_ring_placer_init(&state._placer, &mapped.view)
+    state._placer.node_count, state._placer.live_count = mapped.node_count, mapped.live_count
+    state.capsule = PyCapsule_New(&state._placer, RL_PLACER_CAPSULE, NULL)
     cdef const uint32_t *starts = mapped.name_starts
     cdef list names = []
     for position in range(mapped.node_count):
         names.append(mapped.names[starts[position] : starts[position + 1] - 1].decode())
-    return table, tuple(names), mapped.int_keys
+    return state, tuple(names), mapped.int_keys

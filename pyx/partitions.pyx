@@ -118,6 +118,7 @@ cdef class State:
         self._table.placer.node_count = count
         self._table.placer.live_count = <size_t>live.shape[0]
         self._table.placer.live = &self._live[0]
+        self._table.placer.draining_count = self.met_max - <size_t>live.shape[0]
         cdef uint8_t[::1] stamps = np.zeros(tier_count, dtype=np.uint8)
         if rl_partitions_init(&self._table, kind, seed, seed_hi, tier_count, &stamps[0]) != 0:
             raise ValueError(f"unknown hash kind {kind}")

@@ -1,4 +1,4 @@
-"""Lookups for every algorithm that is not a ring of points.
+"""The table of every locator, and the base class of locators. This module does not load NumPy.
 
 An algorithm's module builds a state with a `capsule` (csrc/placer.h). A `Placer` combines nodes
 and state, and looks up keys. `PlacerBase` holds the cell that readers take a placer from.
@@ -9,23 +9,31 @@ from cpython.long cimport PyLong_AsUnsignedLongLongMask
 from cpython.object cimport PyTypeObject
 from cpython.pycapsule cimport PyCapsule_GetPointer, PyCapsule_New
 from cpython.ref cimport PyObject
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
+from csrc.blocks cimport rl_key_block, rl_key_block_prepare, rl_visit_blocks
 from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_decimal, rl_table_calls
-from csrc.excluding cimport RL_NAMES, rl_policy_method, rl_prepared_table, rl_surely_lacks
-from csrc.hash cimport rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_span
-from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
-from csrc.namecache cimport rl_name_at, rl_name_cache, rl_name_cache_free
-from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer, rl_placer_word_spans
+from csrc.excluding cimport (
+    RL_FEW_NAMES_MAX, RL_HANDOFFS, RL_NAMES, rl_few_names, rl_few_names_free, rl_few_names_have,
+    rl_few_names_of, rl_policy_method, rl_prepared_table, rl_surely_lacks,
+)
+from csrc.hash cimport rl_hash_bytes, rl_hasher, rl_span
+from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch
+from csrc.namecache cimport rl_name_cache, rl_name_cache_free
+from csrc.placer cimport RL_PLACER_CAPSULE, rl_has_bit, rl_placer, rl_placer_is_live
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
+from csrc.ring cimport RL_WALK_LINEAR, rl_ring, rl_ring_owner, rl_ring_view, rl_ring_walk
+from csrc.ring_cells cimport (
+    rl_cell_cache, rl_cell_cache_free, rl_cells_bytes, rl_cells_for, rl_cells_owners,
+    rl_cells_word_owners, rl_has_cells,
+)
+from csrc.ring_placer cimport rl_placer_seen_words
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from csrc.tablecell cimport (
-    RL_FREE_THREADED, rl_cell_new, rl_cell_pin, rl_cell_put, rl_cell_take, rl_pinned,
+    rl_cell_new, rl_cell_pin, rl_cell_put, rl_cell_take, rl_pinned, rl_table_name, rl_table_names,
 )
-
-from functools import update_wrapper
 
 from ringleader.errors import (
     EmptyRingError,
@@ -44,10 +52,16 @@ cdef extern from "Python.h":
     bint PyIndex_Check(object number) noexcept
 
 cdef enum:
+    # For so few integers, a lookup keeps the GIL. A ring answers a whole block in that time.
     FEW_KEYS = 64
     # The room on the stack for one key's replicas: their positions, and a bit for every node.
     FEW_REPLICAS = 64
     FEW_SEEN_WORDS = 512
+
+# Programs may ask a ring's table for these members of its state.
+cdef tuple _OF_RING_STATE = (
+    "arcs", "counts", "has_given_tokens", "owners", "point_count", "points_at", "tokens"
+)
 
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
@@ -69,41 +83,104 @@ def simd_force(int level):
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
+cdef inline uint64_t _hash(const rl_hasher *hasher, object key) except? 0:
+    cdef rl_span span
+    cdef rl_key_room room
+    rl_key_span(key, -1, &span, &room)
+    cdef uint64_t value = rl_hash_bytes(hasher, span.data, span.size)
+    rl_key_release(&room)
+    return value
+
+
+# The lookup of a column. Each key gets `width` positions in `out`.
+ctypedef struct Lookup:
+    const rl_placer *placer
+    const uint8_t *cells  # NULL, or those of a ring
+    size_t width
+    uint32_t *out
+    uint64_t *seen
+
+
+cdef int _find_owners(void *context, rl_key_block *block) noexcept nogil:
+    cdef const rl_placer *placer = (<Lookup *>context).placer
+    cdef const uint8_t *cells = (<Lookup *>context).cells
+    cdef uint32_t *out = (<Lookup *>context).out + block.at
+    if block.words != NULL and cells != NULL:
+        rl_cells_word_owners(placer.ring, cells, block.words, block.count, out)
+    elif block.words != NULL and placer.word_owners != NULL:
+        placer.word_owners(placer, block.words, block.count, out)
+    else:
+        rl_key_block_prepare(block, placer)
+        if cells != NULL:
+            rl_cells_owners(placer.ring, cells, block.hashes, block.count, out)
+        elif placer.span_owners != NULL:
+            placer.span_owners(placer, block.spans, block.count, out)
+        else:
+            placer.owners(placer, block.hashes, block.count, out)
+    return 0
+
+
+cdef int _find_replicas(void *context, rl_key_block *block) noexcept nogil:
+    cdef const Lookup *lookup = <Lookup *>context
+    cdef const rl_placer *placer = lookup.placer
+    cdef uint32_t *out = lookup.out + block.at * lookup.width
+    rl_key_block_prepare(block, placer)
+    if placer.span_replicas != NULL:
+        placer.span_replicas(placer, block.spans, block.count, lookup.width, out, lookup.seen)
+    else:
+        placer.replicas(placer, block.hashes, block.count, lookup.width, out, lookup.seen)
+    return 0
+
+
 @cython.final
 cdef class Placer:
-    """Nodes and an algorithm's state for them. Immutable once a reader can see it.
+    """Nodes and an algorithm's state for them. Only its caches change once a reader can see it.
 
-    `state` is None when no node has a positive weight.  `nodes` is a tuple, or another sequence
-    that creates its items on demand and has `names`. If its `is_numbered` is true, each name is the
-    decimal text of its position. `names` saves listing the names of a tuple again.
+    Unless it is a ring's, `state` is None when no node has a positive weight. `nodes` is a tuple,
+    or an `IndexedNodes` (placement/bases.py). `names` saves listing the names of a tuple again.
     """
 
     cdef const rl_placer *_placer
+    # A ring's lookup of one key takes a few nanoseconds, so it follows no pointer to these four.
+    # A table that skips nodes of a ring has them too.
+    cdef rl_hasher _hasher
+    cdef rl_ring _ring
+    cdef const uint32_t *_ranks  # NULL if the ring's ids are positions
+    cdef const uint64_t *_skipped  # NULL, or the bits of the ring's excluded positions
+    cdef rl_name_cache _name_cache
+    cdef rl_cell_cache _cells
+    cdef readonly bint is_ring
+    cdef readonly bint is_numbered
+    cdef readonly Py_ssize_t live_count
     cdef readonly object state
     cdef readonly object nodes
     cdef readonly object names
-    cdef rl_name_cache _name_cache  # used only without a GIL
-    cdef bint _is_numbered
-    cdef readonly Py_ssize_t live_count
-    # Policy -> its replica kernel on this placer (placement/policies.py).
+    # The caches. _native/placer.pyi has their types, and says who fills them.
     cdef readonly dict policies
-    # The cells of excluding.h.
     cdef readonly list recent_policies
+    cdef readonly dict token_rows
     cdef readonly list prepared
-    # Empty until names have been asked for often, and then whole (placement/located.py).
+    cdef readonly list skipping
+    cdef public object exclusions
+    cdef public bint may_skip
     cdef readonly dict nodes_by_name
     cdef public size_t names_asked
 
     def __cinit__(self, *args, **kwargs):
         self.policies = {}
         self.recent_policies = [()]
+        self.token_rows = {}
         self.prepared = [()]
+        self.skipping = [()]
         self.nodes_by_name = {}
 
     def __dealloc__(self):
         rl_name_cache_free(&self._name_cache)
+        rl_cell_cache_free(&self._cells)
 
     def __init__(self, object state, object nodes not None, tuple names=None):
+        cdef const rl_placer *placer
+        cdef const rl_ring_view *ring
         if self.nodes is not None:
             raise TypeError("the placer is already initialised and may be in use")
         self.nodes = nodes
@@ -114,54 +191,64 @@ cdef class Placer:
         elif isinstance(nodes, tuple):
             self.names = tuple([node.name for node in <tuple>nodes])
         else:
-            self.names = nodes.names
-            self._is_numbered = getattr(nodes, "is_numbered", False)
+            self.is_numbered = nodes.is_numbered
+            self.names = nodes.names if self.is_numbered else tuple(nodes.names)
         self.state = state
-        self.live_count = 0
-        if state is not None:
-            self._placer = <const rl_placer *>PyCapsule_GetPointer(
-                state.capsule, RL_PLACER_CAPSULE
-            )
-            if self._placer.node_count > <size_t>len(nodes):
-                self._placer = NULL
-                raise ValueError(f"the state has more than {len(nodes)} nodes")
-            self.live_count = <Py_ssize_t>self._placer.live_count
-            self._name_cache.names = <PyObject *>self.names
-            self._name_cache.count = <uint32_t>self._placer.node_count
+        if state is None:
+            return
+        placer = <const rl_placer *>PyCapsule_GetPointer(state.capsule, RL_PLACER_CAPSULE)
+        if placer.node_count > <size_t>len(self.names):
+            raise ValueError(f"the state has more than {len(nodes)} nodes")
+        self._placer, self._hasher = placer, placer.hasher
+        self.live_count = <Py_ssize_t>placer.live_count
+        self._name_cache.names = <PyObject *>self.names
+        self._name_cache.count = <uint32_t>placer.node_count
+        self.is_ring = placer.ring != NULL
+        ring = placer.ring if placer.inner == NULL else placer.inner.ring
+        if ring != NULL:
+            self._ring, self._skipped = ring.ring[0], placer.excluded
+            if not ring.ids_are_positions:
+                self._ranks = ring.ranks
+
+    @property
+    def capsule(self):
+        """The `const rl_placer *` of the state, for other kernels, which must keep it alive."""
+        self._check_live()
+        return self.state.capsule
+
+    @property
+    def is_skipping(self):
+        """Whether the state is another one that skips some nodes (skipping.pyx)."""
+        return self._placer != NULL and self._placer.inner != NULL
 
     @property
     def nbytes(self):
-        """Bytes of the state's tables."""
-        return 0 if self.state is None else self.state.nbytes
+        """Bytes of the state's tables, and of a ring's cells."""
+        if self.state is None:
+            return 0
+        if rl_has_cells(&self._cells):
+            return self.state.nbytes + rl_cells_bytes(self._placer.ring)
+        return self.state.nbytes
 
-    def lookup(self, column not None, uint32_t[::1] out not None, Py_ssize_t lo, Py_ssize_t hi):
-        """out[lo:hi] = the positions of the owners of keys [lo, hi) of the column."""
-        self._check(column, out.shape[0], lo, hi)
-        if lo < hi:
-            self._run(column, 1, &out[0], <size_t>lo, <size_t>hi, False)
+    def __getattr__(self, name):
+        if self.is_ring and name in _OF_RING_STATE:
+            return getattr(self.state, name)
+        raise AttributeError(f"a table has no attribute {name!r}")
 
-    def lookup_replicas(
-        self, column not None, uint32_t[:, ::1] out not None, Py_ssize_t lo, Py_ssize_t hi
-    ):
-        """out[lo:hi] = the positions of the first out.shape[1] distinct nodes of each key."""
-        self._check(column, out.shape[0], lo, hi)
-        _check_count(out.shape[1], self)
-        if lo < hi:
-            self._run(column, <size_t>out.shape[1], &out[0, 0], <size_t>lo, <size_t>hi, True)
+    def live_flags(self):
+        """For each position, whether keys can be placed on its node."""
+        cdef uint32_t position, count = <uint32_t>len(self.nodes)
+        if self._placer == NULL:
+            return [False] * count
+        return [rl_placer_is_live(self._placer, position) for position in range(count)]
 
     def check_wanted(self, wanted):
         """Return a number of distinct nodes as an int. Raises if it cannot be met."""
         return self._check_wanted(wanted)
 
-    cdef int _check(self, column, Py_ssize_t size, Py_ssize_t lo, Py_ssize_t hi) except -1:
-        self._check_live()
-        if not 0 <= lo <= hi <= len(column) or hi > size:
-            raise ValueError("the range lies outside the column or out")
-        return 0
-
     cdef int _check_live(self) except -1:
         if self.live_count == 0:
-            _raise_empty(self.nodes)
+            _raise_empty(self)
         return 0
 
     cdef Py_ssize_t _check_wanted(self, object wanted) except -1:
@@ -170,19 +257,75 @@ cdef class Placer:
             raise SettingTypeError(f"n must be an int or Replicas, not {type(wanted).__name__}")
         return _check_count(PyNumber_AsSsize_t(wanted, NULL), self)
 
-    cdef uint64_t _hash(self, object key) except? 0:
-        cdef rl_span span
-        cdef rl_key_room room
-        rl_key_span(key, -1, &span, &room)
-        cdef uint64_t value = rl_hash_bytes(&self._placer.hasher, span.data, span.size)
-        rl_key_release(&room)
-        return value
+    # --- columns --------------------------------------------------------------------------------
+
+    def lookup(self, column not None, uint32_t[::1] out not None, Py_ssize_t lo, Py_ssize_t hi):
+        """out[lo:hi] = the positions of the owners of keys [lo, hi) of the column."""
+        cdef const rl_keys *keys = self._keys_of(column, out.shape[0], lo, hi)
+        cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
+        if lo < hi and not self._owners(keys, &out[0], <size_t>lo, <size_t>hi, &scratch):
+            column.raise_error(scratch.error, scratch.error_index)
+
+    def lookup_replicas(
+        self, column not None, uint32_t[:, ::1] out not None, Py_ssize_t lo, Py_ssize_t hi
+    ):
+        """out[lo:hi] = the positions of the first out.shape[1] distinct nodes of each key."""
+        cdef const rl_keys *keys = self._keys_of(column, out.shape[0], lo, hi)
+        cdef size_t width = <size_t>_check_count(out.shape[1], self)
+        if lo == hi:
+            return
+        cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
+        cdef Lookup lookup = Lookup(self._placer, NULL, width, &out[0, 0], NULL)
+        lookup.seen = <uint64_t *>calloc(rl_placer_seen_words(self._placer), sizeof(uint64_t))
+        if lookup.seen == NULL:
+            raise MemoryError()
+        cdef bint done = rl_visit_blocks(
+            keys, <size_t>lo, <size_t>hi, self._few_words(), &scratch, _find_replicas, &lookup
+        )
+        free(lookup.seen)
+        if not done:
+            column.raise_error(scratch.error, scratch.error_index)
+
+    cdef const rl_keys *_keys_of(
+        self, column, Py_ssize_t size, Py_ssize_t lo, Py_ssize_t hi
+    ) except NULL:
+        self._check_live()
+        if not 0 <= lo <= hi <= len(column) or hi > size:
+            raise ValueError("the range lies outside the column or out")
+        return <const rl_keys *>PyCapsule_GetPointer(column.capsule, RL_KEYS_CAPSULE)
+
+    cdef inline size_t _few_words(self) noexcept:
+        return <size_t>RL_BLOCK_KEYS if self.is_ring else <size_t>FEW_KEYS
+
+    cdef inline bint _owners(
+        self, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi, rl_scratch *scratch
+    ) noexcept:
+        """False if a key cannot be decoded."""
+        cdef Lookup lookup = Lookup(self._placer, NULL, 1, out, NULL)
+        if self.is_ring:
+            lookup.cells = rl_cells_for(&self._cells, self._placer.ring, hi - lo)
+        return rl_visit_blocks(keys, lo, hi, self._few_words(), scratch, _find_owners, &lookup)
+
+    # --- one key --------------------------------------------------------------------------------
+    # A ring refuses a bad key before it looks at its nodes. The other algorithms do so afterwards.
 
     def owner(self, key):
         """The position of the owner of one key."""
         return self._owner(key)
 
-    cdef Py_ssize_t _owner(self, object key) except -1:
+    cdef inline Py_ssize_t _owner(self, object key) except -1:
+        if not self.is_ring:
+            return self._placed_owner(key)
+        cdef uint64_t value = _hash(&self._hasher, key)
+        if self.live_count == 0:
+            _raise_empty(self)
+        return self._ring_owner(value)
+
+    cdef inline uint32_t _ring_owner(self, uint64_t value) noexcept:
+        cdef uint32_t owner = rl_ring_owner(&self._ring, value)
+        return owner if self._ranks == NULL else self._ranks[owner]
+
+    cdef Py_ssize_t _placed_owner(self, object key) except -1:
         cdef uint32_t position
         cdef uint64_t value
         cdef rl_span span
@@ -193,16 +336,18 @@ cdef class Placer:
             self._placer.span_owners(self._placer, &span, 1, &position)
             rl_key_release(&room)
             return position
-        value = self._hash(key)
+        value = _hash(&self._hasher, key)
+        if self._skipped != NULL:
+            position = self._ring_owner(value)
+            if not rl_has_bit(self._skipped, position):
+                return position
         self._placer.owners(self._placer, &value, 1, &position)
         return position
 
     cdef inline object _name(self, Py_ssize_t position):
-        if self._is_numbered:
+        if self.is_numbered:
             return rl_decimal(<uint32_t>position)
-        if RL_FREE_THREADED:
-            return rl_name_at(&self._name_cache, <uint32_t>position)
-        return self.names[position]
+        return rl_table_name(&self._name_cache, <uint32_t>position)
 
     def walk(self, key, n):
         """The positions of the first `n` distinct nodes of one key, as a list."""
@@ -210,11 +355,35 @@ cdef class Placer:
 
     def walk_names(self, key, n):
         """The names of the first `n` distinct nodes of one key, as a list."""
-        return self._walk(key, n, True)
+        return self._walk_names(key, n)
+
+    cdef inline void _walk_ring(self, uint64_t value, size_t wanted, uint32_t *found) noexcept:
+        """For 1 to RL_WALK_LINEAR nodes, which the ring has."""
+        cdef size_t at
+        if wanted == 1:
+            found[0] = self._ring_owner(value)
+            return
+        rl_ring_walk(&self._ring, value, wanted, found, NULL)
+        if self._ranks != NULL:
+            for at in range(wanted):
+                found[at] = self._ranks[found[at]]
+
+    cdef inline list _walk_names(self, key, n):
+        cdef uint32_t found[RL_WALK_LINEAR]
+        if not self.is_ring:
+            if self._skipped != NULL:
+                return self._walk_skipping(key, n)
+            return self._walk(key, n, True)
+        cdef uint64_t value = _hash(&self._hasher, key)
+        cdef Py_ssize_t wanted = self._check_wanted(n)
+        if wanted > RL_WALK_LINEAR:
+            return self._walk(key, wanted, True)
+        self._walk_ring(value, <size_t>wanted, found)
+        return rl_table_names(&self._name_cache, found, wanted)
 
     cdef list _walk(self, key, n, bint as_names):
         cdef size_t wanted = <size_t>self._check_wanted(n), at
-        cdef size_t seen_words = self._placer.node_count // 64 + 1
+        cdef size_t seen_words = rl_placer_seen_words(self._placer)
         cdef uint32_t few[FEW_REPLICAS]
         cdef uint64_t few_seen[FEW_SEEN_WORDS]
         cdef uint32_t *found = few
@@ -236,99 +405,77 @@ cdef class Placer:
                 self._placer.span_replicas(self._placer, &span, 1, wanted, found, seen)
                 rl_key_release(&room)
             else:
-                value = self._hash(key)
+                value = _hash(&self._hasher, key)
                 self._placer.replicas(self._placer, &value, 1, wanted, found, seen)
-            if as_names:
-                return [self._name(found[at]) for at in range(wanted)]
-            return [found[at] for at in range(wanted)]
+            if not as_names:
+                return [found[at] for at in range(wanted)]
+            if self.is_numbered:
+                return [rl_decimal(found[at]) for at in range(wanted)]
+            return rl_table_names(&self._name_cache, found, <Py_ssize_t>wanted)
         finally:
             free(heap)
 
-    cdef int _run(
-        self, column, size_t width, uint32_t *out, size_t lo, size_t hi, bint replicas
-    ) except -1:
-        cdef const rl_keys *keys = <const rl_keys *>PyCapsule_GetPointer(
-            column.capsule, RL_KEYS_CAPSULE
-        )
-        cdef rl_scratch scratch
-        cdef uint64_t *seen = NULL
-        cdef bint done
-        scratch.bytes = NULL
-        scratch.capacity = 0
-        scratch.error = 0
-        scratch.error_index = 0
-        if replicas:
-            seen = <uint64_t *>calloc(self._placer.node_count // 64 + 1, sizeof(uint64_t))
-            if seen == NULL:
-                raise MemoryError()
-        done = self._find(keys, width, out, lo, hi, replicas, &scratch, seen)
-        free(seen)
-        rl_scratch_free(&scratch)
-        if not done:
-            column.raise_error(scratch.error, scratch.error_index)
-        return 0
+    # --- one key, without some nodes ------------------------------------------------------------
 
-    cdef inline bint _find(
-        self, const rl_keys *keys, size_t width, uint32_t *out, size_t lo, size_t hi,
-        bint replicas, rl_scratch *scratch, uint64_t *seen,
-    ) noexcept:
-        # For a few keys, releasing the GIL would cost more than the lookups.
-        if keys.needs_gil or (keys.is_words and hi - lo <= FEW_KEYS):
-            return self._blocks(keys, width, out, lo, hi, replicas, scratch, seen)
-        with nogil:
-            return self._blocks(keys, width, out, lo, hi, replicas, scratch, seen)
+    cdef list _walk_skipping(self, key, n):
+        """`walk_names` on a table that skips nodes of a ring."""
+        cdef uint32_t found[RL_WALK_LINEAR]
+        cdef uint64_t seen[FEW_SEEN_WORDS]
+        cdef size_t wanted = <size_t>self._check_wanted(n), at
+        cdef size_t seen_words = rl_placer_seen_words(self._placer)
+        if wanted > RL_WALK_LINEAR or seen_words > FEW_SEEN_WORDS:
+            return self._walk(key, n, True)
+        cdef uint64_t value = _hash(&self._hasher, key)
+        cdef size_t whole_count = self._placer.inner.live_count
+        # The whole ring answers sooner, so it is asked first if its answer is mostly right.
+        cdef bint is_open = 2 * wanted * (whole_count - self._placer.live_count) > whole_count
+        if not is_open:
+            self._walk_ring(value, wanted, found)
+            for at in range(wanted):
+                is_open |= rl_has_bit(self._skipped, found[at])
+        if is_open:
+            memset(seen, 0, seen_words * sizeof(uint64_t))
+            self._placer.replicas(self._placer, &value, 1, wanted, found, seen)
+        return rl_table_names(&self._name_cache, found, <Py_ssize_t>wanted)
 
-    cdef bint _blocks(
-        self, const rl_keys *keys, size_t width, uint32_t *out, size_t lo, size_t hi,
-        bint replicas, rl_scratch *scratch, uint64_t *seen,
-    ) noexcept nogil:
-        """Look up owners, a block at a time. False if a key cannot be decoded."""
-        cdef const rl_placer *placer = self._placer
-        cdef uint64_t buffer[RL_BLOCK_KEYS]
-        cdef rl_span spans[RL_BLOCK_KEYS]
-        cdef const uint64_t *words
-        cdef uint32_t *to
-        cdef size_t at = lo, size
-        while at < hi:
-            size = min(hi - at, <size_t>RL_BLOCK_KEYS)
-            to = out + at * width
-            if keys.is_words:
-                words = keys.words(keys, at, size, buffer, scratch)
-                if words == NULL:
-                    return False
-                if not replicas and placer.word_owners != NULL:
-                    placer.word_owners(placer, words, size, to)
-                    at += size
-                    continue
-                if placer.span_owners != NULL:
-                    rl_placer_word_spans(words, size, buffer, spans)
-                else:
-                    rl_hash_words(&placer.hasher, words, size, buffer)
-            else:
-                size = keys.spans(keys, at, size, spans, scratch)
-                if size == 0:
-                    return False
-                if placer.span_owners == NULL:
-                    rl_hash_spans(&placer.hasher, spans, size, buffer)
-            if placer.span_owners != NULL:
-                if replicas:
-                    placer.span_replicas(placer, spans, size, width, to, seen)
-                else:
-                    placer.span_owners(placer, spans, size, to)
-            elif replicas:
-                placer.replicas(placer, buffer, size, width, to, seen)
-            else:
-                placer.owners(placer, buffer, size, to)
-            at += size
-        return True
+    cdef list _walk_past(self, key, Py_ssize_t wanted, exclude):
+        """The names of the first nodes of a ring that a few names leave. This needs no table.
+
+        Returns None if `exclude` is anything else, or if too few nodes might be left.
+        """
+        cdef uint32_t found[RL_WALK_LINEAR]
+        cdef Py_ssize_t width = wanted, kept, at
+        cdef rl_few_names few
+        cdef uint64_t value
+        if not (self.is_ring and self.may_skip and 1 <= wanted <= RL_WALK_LINEAR):
+            return None
+        if not rl_few_names_of(&few, exclude, min(self.live_count - wanted, RL_FEW_NAMES_MAX)):
+            return None
+        try:
+            value = _hash(&self._hasher, key)
+            while width <= RL_WALK_LINEAR:
+                self._walk_ring(value, <size_t>width, found)
+                kept = 0
+                for at in range(width):
+                    found[kept] = found[at]
+                    kept += not rl_few_names_have(&few, self._name(found[at]))
+                if kept == wanted:
+                    return rl_table_names(&self._name_cache, found, wanted)
+                width += wanted - kept  # at most `wanted` plus the names, and the ring has so many
+            return None
+        finally:
+            rl_few_names_free(&few)
+
+    cdef inline object _without(self, exclude):
+        """The table for one key without these nodes, or None if Python has to find it."""
+        table = rl_prepared_table(self.prepared, exclude, self)
+        return rl_prepared_table(self.skipping, exclude, self) if table is None else table
 
 
 cdef bint _owners_in(
     object table, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi, rl_scratch *scratch
 ) noexcept:
-    return (<Placer>table).live_count != 0 and (<Placer>table)._find(
-        keys, 1, out, lo, hi, False, scratch, NULL
-    )
+    return (<Placer>table).live_count != 0 and (<Placer>table)._owners(keys, out, lo, hi, scratch)
 
 
 cdef object _name_in(object table, uint32_t position):
@@ -339,10 +486,17 @@ cdef rl_table_calls _table_calls = rl_table_calls(<PyTypeObject *>Placer, _owner
 _calls = PyCapsule_New(&_table_calls, RL_TABLE_CALLS_CAPSULE, NULL)
 
 
-cdef object _raise_empty(object nodes):
-    if nodes:
+cdef object _raise_empty(Placer table):
+    if table.is_ring and table.nodes:
         raise EmptyRingError(
-            f"none of the {len(nodes)} nodes has a positive weight; "
+            f"none of the ring's {len(table.nodes)} nodes has a positive weight; "
+            "give one a weight with set_weight()"
+        )
+    if table.is_ring:
+        raise EmptyRingError("the ring has no nodes; add one with add_node()")
+    if table.nodes:
+        raise EmptyRingError(
+            f"none of the {len(table.nodes)} nodes has a positive weight; "
             "give one a weight, or add another"
         )
     raise EmptyRingError("there are no nodes to place keys on; add one")
@@ -355,43 +509,52 @@ cdef Py_ssize_t _check_count(Py_ssize_t wanted, Placer table) except -1:
         return wanted
     if wanted < 1:
         raise TooFewNodes(f"n={wanted} nodes were asked for; ask for at least 1")
+    whose = "of the ring's " if table.is_ring else ""
     raise TooFewNodes(
-        f"n={wanted} distinct nodes were asked for, but only {live} nodes "
+        f"n={wanted} distinct nodes were asked for, but only {live} {whose}nodes "
         f"{_only_these(live, table.nodes)}; ask for fewer, or add nodes"
     )
 
 
-# The placer of a locator that is not built yet.
-cdef Placer _NO_NODES = Placer(None, ())
-
-
 cdef class PlacerBase:
-    """The base class of locators: the cell, and the scalar lookups.
+    """The base class of locators: the cell, and the lookups of one key.
 
     Readers take the placer once and use nothing else.  Writers are serialised by the caller; each
-    makes a new placer and publishes it.
+    makes a new placer and publishes it. What these methods cannot answer goes to `Located`.
     """
 
     cdef list _cell
+    cdef bint _overrides_table
     cdef public object _int_key  # None, or a function that replaces an int key
 
+    _unbuilt = Placer(None, ())  # the table until the first one is published
+
     def __cinit__(self, *args, **kwargs):
-        self._cell = rl_cell_new(_NO_NODES)
+        self._cell = rl_cell_new(<Placer?>type(self)._unbuilt)
+        self._overrides_table = type(self).table is not PlacerBase.table
 
     def _publish(self, Placer placer not None):
         rl_cell_put(self._cell, placer)
 
     @property
     def table(self):
-        """The current placer: a snapshot that later changes do not affect."""
-        return <Placer>rl_cell_take(self._cell)
+        """The current table: a snapshot that later changes do not affect."""
+        cdef PyObject *cell = <PyObject *>self._cell  # so that Cython counts no reference to it
+        return rl_cell_take(<list>cell)
+
+    cdef inline object _pin(self):
+        """A pin (tablecell.h) of `self.table`, which a subclass may override."""
+        if self._overrides_table:
+            cell = rl_cell_new(<Placer?>self.table)
+            return rl_cell_pin(<PyObject *>cell)
+        return rl_cell_pin(<PyObject *>self._cell)
 
     cdef inline object _owner_name(self, key):
         pin = rl_cell_pin(<PyObject *>self._cell)
-        cdef PyObject *placer = rl_pinned(pin)
+        cdef PyObject *table = rl_pinned(pin)
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        return (<Placer>placer)._name((<Placer>placer)._owner(key))
+        return (<Placer>table)._name((<Placer>table)._owner(key))
 
     def __getitem__(self, key):
         """The name of the node that owns `key`."""
@@ -411,20 +574,29 @@ cdef class PlacerBase:
         """
         if exclude is None:
             return self._owner_name(key)
-        cdef Placer placer = <Placer>rl_cell_take(self._cell)
+        return self._owner_name_without(key, exclude)
+
+    cdef object _owner_name_without(self, key, exclude):
+        cdef Placer table = <Placer>rl_cell_take(self._cell)
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        prepared = rl_prepared_table(placer.prepared, exclude, placer)
-        if type(prepared) is Placer:
-            return (<Placer>prepared)._name((<Placer>prepared)._owner(key))
-        if self._skips_excluded:
-            name = placer._name(placer._owner(key))
-            if rl_surely_lacks(exclude, name):
+        other = table._without(exclude)
+        if type(other) is Placer:
+            return (<Placer>other)._name((<Placer>other)._owner(key))
+        found = table._walk_past(key, 1, exclude)
+        if found is not None:
+            return found[0]
+        if table.is_ring or table.may_skip:
+            name = table._name(table._owner(key))
+            if table.may_skip and rl_surely_lacks(exclude, name):
                 return name
-        return self._nodes_among(placer, key, 1, exclude, False)[0]
+        return self._nodes_among(table, key, 1, exclude, False)[0]
 
     def get_nodes(self, key, n, *, exclude=None, allow_fewer=False):
         """The names of the key's replicas, owner first: `n` distinct nodes, or those of a policy.
+
+        On a ring, these are the first nodes clockwise from the key. With similar weights, that
+        takes O(n). If a few nodes have nearly all the weight, the walk may visit all points.
 
         Args:
             exclude: names of nodes to leave out. Unknown names are ignored. `Exclusion` says what
@@ -439,25 +611,81 @@ cdef class PlacerBase:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
             EmptyRingError: no node has a positive weight.
         """
-        cdef Placer placer = <Placer?>self.table  # a subclass may override the property
-        other = placer if exclude is None else rl_prepared_table(placer.prepared, exclude, placer)
-        if type(other) is not Placer or type(allow_fewer) is not bool:
-            return self._nodes_among(placer, key, n, exclude, allow_fewer)
+        pin = self._pin()
+        cdef PyObject *pinned = rl_pinned(pin)
+        if type(n) is int and exclude is None and allow_fewer is False and self._int_key is None:
+            return (<Placer>pinned)._walk_names(key, n)
+        if type(allow_fewer) is not bool:
+            return self._nodes_among(<Placer>pinned, key, n, exclude, allow_fewer)
+        other = <Placer>pinned
+        if exclude is not None:
+            if type(n) is int and (self._int_key is None or not PyIndex_Check(key)):
+                found = (<Placer>pinned)._walk_past(key, PyNumber_AsSsize_t(n, NULL), exclude)
+                if found is not None:
+                    return found
+            other = (<Placer>pinned)._without(exclude)
+            if type(other) is not Placer:
+                return self._nodes_among(<Placer>pinned, key, n, exclude, allow_fewer)
         cdef Placer table = <Placer>other
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
         if PyIndex_Check(n):
             if exclude is None and allow_fewer is False:
-                return table._walk(key, n, True)
+                return table._walk_names(key, n)
             if type(n) is int and PyNumber_AsSsize_t(n, NULL) <= table.live_count:
-                return table._walk(key, n, True)
+                return table._walk_names(key, n)
         else:
             names = rl_policy_method(
                 table.recent_policies, table.policies, n, allow_fewer is True, RL_NAMES
             )
             if names is not None:
-                return names(table, key)
-        return self._nodes_among(placer, key, n, exclude, allow_fewer)
+                return names(key)
+        return self._nodes_among(<Placer>pinned, key, n, exclude, allow_fewer)
+
+    def node(self, name):
+        """Return the `Node` that has this name.
+
+        Raises:
+            NodeNotFound: no node has this name.
+        """
+        pin = self._pin()
+        found = (<Placer>rl_pinned(pin)).nodes_by_name.get(name) if type(name) is str else None
+        return self._node_named(name) if found is None else found
+
+    def __contains__(self, name):
+        pin = self._pin()
+        cdef dict by_name = (<Placer>rl_pinned(pin)).nodes_by_name
+        if type(name) is str and by_name:
+            return name in by_name
+        return self._has_node(name)
+
+
+cdef object _wrapping(direct, general):
+    """`functools.update_wrapper`, which is slow to import."""
+    for name in ("__module__", "__name__", "__qualname__", "__doc__", "__annotations__"):
+        setattr(direct, name, getattr(general, name))
+    direct.__wrapped__ = general
+    return direct
+
+
+def direct_handoffs(general, module, qualified_name):
+    """Give `handoffs` a direct path for a policy and a limit. `general` takes all other calls.
+
+    The other two arguments say where pickle finds the result.
+    """
+
+    def handoffs(PlacerBase self not None, key, n, limit=None):
+        pin = self._pin()
+        cdef Placer table = <Placer>rl_pinned(pin)
+        if type(limit) is int and PyNumber_AsSsize_t(limit, NULL) >= 0 and self._int_key is None:
+            method = rl_policy_method(table.recent_policies, table.policies, n, False, RL_HANDOFFS)
+            if method is not None:
+                return method(key, limit)
+        return general(self, key, n, limit)
+
+    _wrapping(handoffs, general)
+    handoffs.__module__, handoffs.__qualname__ = module, qualified_name
+    return handoffs
 
 
 cdef object _lowest = KEY_INT_MIN, _highest = KEY_INT_MAX
@@ -479,4 +707,4 @@ def direct_bucket(general):
         state.owners(state, &word, 1, &position)
         return position
 
-    return update_wrapper(bucket, general)
+    return _wrapping(bucket, general)

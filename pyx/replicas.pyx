@@ -1,7 +1,6 @@
-"""Replica policies on rings of points and on placers: rules, walks, and tables of successors.
+"""Replica policies on the table of any locator: rules, walks, and a ring's tables of successors.
 
-A ring's or placer's table caches these objects. They must not keep it alive, because its buffers
-are recycled once nothing holds it. So every call takes the table as an argument.
+A table caches its choosers. So a chooser refers only to the table's state, which makes no cycle.
 """
 
 cimport cython
@@ -11,22 +10,26 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memcpy, memset
 
+from csrc.blocks cimport (
+    RL_BLOCKS_BAD_KEY, RL_BLOCKS_STOPPED, rl_key_block, rl_key_block_prepare, rl_visit_blocks,
+)
 from csrc.chooser cimport (
     RL_NO_GROUP, RL_REPLICAS_MAX, rl_choose_handoffs, rl_choose_replicas, rl_chooser,
-    rl_chooser_bytes, rl_chooser_in, rl_order, rl_place, rl_rule, rl_rule_plan,
+    rl_chooser_bytes, rl_chooser_in, rl_chooser_leave_out, rl_order, rl_place, rl_rule,
+    rl_rule_plan,
 )
-from csrc.hash cimport rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_hasher, rl_span
-from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
+from csrc.hash cimport rl_hash_bytes, rl_hasher, rl_span
+from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch
 from csrc.namecache cimport rl_name_cache, rl_name_cache_free
-from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer, rl_placer_word_spans
+from csrc.placer cimport RL_PLACER_CAPSULE, rl_has_bit, rl_placer, rl_placer_met_max
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 from csrc.replicas cimport (
     rl_rows_by_rank, rl_successors, rl_successors_build, rl_successors_plan, rl_successors_row,
     rl_successors_rows, rl_successors_unpack, rl_successors_word_rows,
 )
-from csrc.ring cimport RL_RING_CAPSULE, RL_TOKENS_PAD, rl_ring_find, rl_ring_view
+from csrc.ring cimport RL_TOKENS_PAD, rl_ring_find, rl_ring_view
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
-from csrc.tablecell cimport rl_table_names
+from csrc.tablecell cimport rl_cell_take, rl_table_names
 
 import threading
 
@@ -285,358 +288,45 @@ cdef class _Successors:
         return self
 
 
-cdef const rl_ring_view *_ring_view(object table, Rule rule) except NULL:
-    cdef const rl_ring_view *view = <const rl_ring_view *>PyCapsule_GetPointer(
-        table.capsule, RL_RING_CAPSULE
-    )
-    if rule._rule.node_count != <size_t>len(table.nodes) or rule._rule.total == 0:
-        raise _unsatisfied()
-    return view
+# How one rule is applied to one placer.
+ctypedef struct Choice:
+    const rl_rule *rule
+    const rl_placer *placer
+    const rl_ring_view *ring  # NULL, or the ring that the placer is or skips nodes of
+    # The rest is set for each call.
+    const rl_successors *rows  # NULL, or those of the whole ring
+    Room *room
+    uint32_t *out
+    size_t width  # how many nodes of each key a placer is asked for at first
+    size_t width_max
 
 
-@cython.final
-cdef class RingReplicas:
-    """A rule on the ring of one table.
-
-    Keys are walked one by one until the walks have cost as much as building the rows of all points.
-    Then the rows are built, if they fit in `bytes_max`.
-    """
-
-    cdef readonly Rule rule
-    cdef readonly Py_ssize_t bytes_max
-    cdef object _building
-    cdef list _cell
-    cdef size_t _walked
-    # These belong to the table. The view is valid only while the table lives.
-    cdef object _capsule
-    cdef const rl_ring_view *_table_view
-    cdef tuple _names
-    cdef rl_name_cache _name_cache
-
-    def __dealloc__(self):
-        rl_name_cache_free(&self._name_cache)
-
-    def __init__(self, table, Rule rule not None, Py_ssize_t bytes_max):
-        if self.rule is not None:
-            raise TypeError("the replicas are already initialised and may be in use")
-        self._table_view = _ring_view(table, rule)
-        self._capsule = table.capsule
-        self._names = table.names
-        self._name_cache.names = <PyObject *>self._names
-        self._name_cache.count = <uint32_t>len(self._names)
-        self.rule = rule
-        self.bytes_max = bytes_max
-        self._building = threading.Lock()
-        self._cell = [None]
-
-    cdef const rl_ring_view *_view(self, object table) except NULL:
-        if table.capsule is not self._capsule:
-            _ring_view(table, self.rule)  # raises if not even the nodes fit
-            raise ValueError("these replicas belong to another table")
-        return self._table_view
-
-    @property
-    def nbytes(self):
-        """Bytes of the rows and their index; 0 until they are made."""
-        cdef _Successors successors = self._cell[0]
-        if successors is None:
-            return 0
-        return sum([buffer.nbytes for buffer in successors._buffers])
-
-    cdef _Successors _successors(self, const rl_ring_view *view, size_t more):
-        """The rows, if `more` further keys make them worth building."""
-        cdef _Successors successors = self._cell[0]
-        cdef rl_successors plan
-        if successors is not None:
-            return successors
-        self._walked += more
-        if self._walked < view.ring.count:
-            return None
-        rl_successors_plan(&plan, &self.rule._rule, view.ring.count)
-        if _rows_bytes(&plan) + 2 * plan.count > <size_t>self.bytes_max:
-            return None
-        # Walk instead of waiting: after a fork, the thread that builds is gone.
-        if not self._building.acquire(False):
-            return None
-        try:
-            successors = self._cell[0]
-            if successors is None:
-                successors = _Successors.build(&plan, self.rule, view)
-                self._cell[0] = successors
-        finally:
-            self._building.release()
-        return successors
-
-    def walk(self, table, key):
-        """The positions of the replicas of one key, as a list."""
-        cdef uint32_t row[RL_REPLICAS_MAX]
-        cdef size_t i
-        self._row(table, key, row)
-        return [row[i] for i in range(self.rule._rule.total)]
-
-    def names(self, table, key):
-        """The names of the replicas of one key, as a list."""
-        cdef uint32_t row[RL_REPLICAS_MAX]
-        self._row(table, key, row)
-        return rl_table_names(&self._name_cache, row, <Py_ssize_t>self.rule._rule.total)
-
-    cdef int _row(self, table, key, uint32_t *row) except -1:
-        cdef const rl_ring_view *view = self._view(table)
-        return self._row_of(view, _hash(view.hasher, key), row)
-
-    cdef int _row_of(self, const rl_ring_view *view, uint64_t value, uint32_t *row) except -1:
-        cdef _Successors successors = self._successors(view, 1)
-        if successors is None:
-            return self._walked_row(view, value, row)
-        rl_successors_row(&successors._successors, view.ring, value, row)
-        return 0
-
-    cdef int _walked_row(self, const rl_ring_view *view, uint64_t value, uint32_t *row) except -1:
-        cdef Room room
-        _open(&room, &self.rule._rule, 0)
-        cdef int failed = rl_choose_replicas(&room.chooser, _from_hash(&room, view, value), row)
-        free(room.heap)
-        if failed:
-            raise _unsatisfied()
-        return 0
-
-    def handoffs(self, table, key, limit):
-        """The names of the first `limit` handoffs of one key, as a list."""
-        cdef const rl_ring_view *view = self._view(table)
-        cdef uint64_t value = _hash(view.hasher, key)
-        cdef size_t most = _at_most(limit, self.rule._rule.node_count), count
-        cdef uint32_t row[RL_REPLICAS_MAX]
-        cdef Room room
-        self._row_of(view, value, row)
-        _open(&room, &self.rule._rule, most)
-        try:
-            _from_hash(&room, view, value)
-            if rl_choose_handoffs(&room.chooser, &room.order, row, most, room.out, &count) != 0:
-                raise _unsatisfied()
-            return rl_table_names(&self._name_cache, room.out, <Py_ssize_t>count)
-        finally:
-            free(room.heap)
-
-    def recent(self, policy):
-        """The tuple for a table's cell `recent_policies` (excluding.h)."""
-        return policy, self.rule.is_short, self.names, self.handoffs
-
-    def rows(self, table):
-        """The replicas of every point of the ring, uint32, shape (points, total)."""
-        cdef const rl_ring_view *view = self._view(table)
-        cdef rl_successors plan
-        cdef _Successors successors = self._cell[0]
-        cdef size_t count = view.ring.count
-        cdef uint32_t[:, ::1] out = np.empty((count, self.rule._rule.total), np.uint32)
-        if successors is None:
-            rl_successors_plan(&plan, &self.rule._rule, count)
-            successors = _Successors.build(&plan, self.rule, view)
-        with nogil:
-            rl_successors_unpack(&successors._successors, 0, count, &out[0, 0])
-        return np.asarray(out)
-
-    def lookup(
-        self, table, column not None, uint32_t[:, ::1] out not None, Py_ssize_t lo, Py_ssize_t hi
-    ):
-        """out[lo:hi] = the positions of the replicas of keys [lo, hi) of the column."""
-        cdef const rl_ring_view *view = self._view(table)
-        if not 0 <= lo <= hi <= len(column) or hi > out.shape[0]:
-            raise ValueError("the range lies outside the column or out")
-        if <size_t>out.shape[1] != self.rule._rule.total:
-            raise ValueError(f"out has {out.shape[1]} columns, not {self.rule._rule.total}")
-        if lo == hi:
-            return
-        cdef const rl_keys *keys = <const rl_keys *>PyCapsule_GetPointer(
-            column.capsule, RL_KEYS_CAPSULE
-        )
-        cdef _Successors successors = self._successors(view, <size_t>(hi - lo))
-        cdef const rl_successors *rows = NULL
-        if successors is not None:
-            rows = &successors._successors
-        cdef rl_scratch scratch
-        cdef int done
-        scratch.bytes = NULL
-        scratch.capacity = 0
-        scratch.error = 0
-        scratch.error_index = 0
-        cdef Room room
-        _open(&room, &self.rule._rule, 0)
-        if keys.needs_gil:
-            done = _ring_blocks(keys, view, &room, rows, &out[0, 0], lo, hi, &scratch)
-        else:
-            with nogil:
-                done = _ring_blocks(keys, view, &room, rows, &out[0, 0], lo, hi, &scratch)
-        free(room.heap)
-        rl_scratch_free(&scratch)
-        if done < 0:
-            raise _unsatisfied()
-        if done == 0:
-            column.raise_error(scratch.error, scratch.error_index)
+cdef int _open_for(Room *room, const Choice *choice, size_t out_count) except -1:
+    if choice.ring == NULL:
+        return _open(room, choice.rule, out_count, choice.placer, rl_placer_met_max(choice.placer))
+    _open(room, choice.rule, out_count)
+    if choice.placer.excluded != NULL:
+        rl_chooser_leave_out(&room.chooser, choice.placer.excluded)
+    return 0
 
 
-cdef int _ring_blocks(
-    const rl_keys *keys, const rl_ring_view *view, Room *room, const rl_successors *rows,
-    uint32_t *out, size_t lo, size_t hi, rl_scratch *scratch,
+cdef inline bint _read_row(
+    const Choice *choice, const rl_successors *rows, uint64_t value, uint32_t *row
 ) noexcept nogil:
-    """Look up replicas by block. 0 if a key cannot be decoded, -1 if the rule fails."""
-    cdef uint64_t buffer[RL_BLOCK_KEYS]
-    cdef rl_span spans[RL_BLOCK_KEYS]
-    cdef const uint64_t *words
-    cdef uint32_t *to
-    cdef size_t at = lo, size, i, total = room.chooser.rule.total
-    while at < hi:
-        size = min(hi - at, <size_t>RL_BLOCK_KEYS)
-        to = out + at * total
-        if keys.is_words:
-            words = keys.words(keys, at, size, buffer, scratch)
-            if words == NULL:
-                return 0
-            if rows != NULL:
-                rl_successors_word_rows(rows, view.ring, view.hasher, words, size, to)
-                at += size
-                continue
-            rl_hash_words(view.hasher, words, size, buffer)
-        else:
-            size = keys.spans(keys, at, size, spans, scratch)
-            if size == 0:
-                return 0
-            rl_hash_spans(view.hasher, spans, size, buffer)
-        if rows != NULL:
-            rl_successors_rows(rows, view.ring, buffer, size, to)
-        else:
-            for i in range(size):
-                _from_hash(room, view, buffer[i])
-                if rl_choose_replicas(&room.chooser, &room.order, to + i * total) != 0:
-                    return -1
-        at += size
-    return 1
+    """Take a key's replicas from the successors of the whole ring. False if they do not tell.
 
-
-@cython.final
-cdef class PlacerReplicas:
-    """A rule on one placer, applied in the placer's order of distinct nodes."""
-
-    cdef readonly Rule rule
-
-    def __init__(self, placer, Rule rule not None):
-        if self.rule is not None:
-            raise TypeError("the replicas are already initialised and may be in use")
-        _placer(placer, rule)
-        self.rule = rule
-
-    @property
-    def nbytes(self):
-        """Nothing is precomputed."""
-        return 0
-
-    def walk(self, table, key):
-        """The positions of the replicas of one key, as a list."""
-        return self._choose(table, key, None)
-
-    def names(self, table, key):
-        """The names of the replicas of one key, as a list."""
-        names = table.names
-        return [names[position] for position in self._choose(table, key, None)]
-
-    def handoffs(self, table, key, limit not None):
-        """The names of the first `limit` handoffs of one key, as a list."""
-        names = table.names
-        return [names[position] for position in self._choose(table, key, limit)]
-
-    def recent(self, policy):
-        """The tuple for a table's cell `recent_policies` (excluding.h)."""
-        return policy, self.rule.is_short, self.names, self.handoffs
-
-    cdef list _choose(self, table, key, limit):
-        """The positions of the replicas, or with a `limit` those of the handoffs."""
-        cdef const rl_placer *placer = _placer(table, self.rule)
-        cdef size_t count = self.rule._rule.total, met_max = _met_max(table, placer), i
-        cdef size_t most = 0 if limit is None else _at_most(limit, met_max)
-        cdef rl_span span
-        cdef rl_key_room text
-        cdef Room room
-        cdef rl_order *order = &room.order
-        cdef uint32_t row[RL_REPLICAS_MAX]
-        rl_key_span(key, -1, &span, &text)
-        room.heap = NULL
-        try:
-            _open(&room, &self.rule._rule, most, placer, met_max)
-            order.span, order.known = &span, order.room
-            order.known_count = min(most + count, met_max)
-            if placer.span_replicas == NULL:
-                order.hash = rl_hash_bytes(&placer.hasher, span.data, span.size)
-            _first_nodes(order, &order.hash, &span, 1, order.known_count, order.room)
-            if rl_choose_replicas(&room.chooser, order, row) != 0:
-                raise _unsatisfied()
-            if limit is None:
-                return [row[i] for i in range(count)]
-            if rl_choose_handoffs(&room.chooser, order, row, most, room.out, &count) != 0:
-                raise _unsatisfied()
-            return [room.out[i] for i in range(count)]
-        finally:
-            rl_key_release(&text)
-            free(room.heap)
-
-    def lookup(
-        self, table, column not None, uint32_t[:, ::1] out not None, Py_ssize_t lo, Py_ssize_t hi
-    ):
-        """out[lo:hi] = the positions of the replicas of keys [lo, hi) of the column."""
-        cdef const rl_placer *placer = _placer(table, self.rule)
-        if not 0 <= lo <= hi <= len(column) or hi > out.shape[0]:
-            raise ValueError("the range lies outside the column or out")
-        if <size_t>out.shape[1] != self.rule._rule.total:
-            raise ValueError(f"out has {out.shape[1]} columns, not {self.rule._rule.total}")
-        if lo == hi:
-            return
-        cdef const rl_keys *keys = <const rl_keys *>PyCapsule_GetPointer(
-            column.capsule, RL_KEYS_CAPSULE
-        )
-        cdef size_t met_max = _met_max(table, placer)
-        cdef size_t width_max = min(met_max, 4 * self.rule._rule.total)
-        cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
-        cdef int done
-        cdef Room room
-        _open(&room, &self.rule._rule, min(hi - lo, RL_BLOCK_KEYS) * width_max, placer, met_max)
-        if keys.needs_gil:
-            done = _placer_blocks(keys, &room, width_max, &out[0, 0], lo, hi, &scratch)
-        else:
-            with nogil:
-                done = _placer_blocks(keys, &room, width_max, &out[0, 0], lo, hi, &scratch)
-        free(room.heap)
-        rl_scratch_free(&scratch)
-        if done < 0:
-            raise _unsatisfied()
-        if done == 0:
-            column.raise_error(scratch.error, scratch.error_index)
-
-
-cdef const rl_placer *_placer(object table, Rule rule) except NULL:
-    if table.state is None or rule._rule.node_count != <size_t>len(table.nodes):
-        raise _unsatisfied()
-    cdef const rl_placer *placer = <const rl_placer *>PyCapsule_GetPointer(
-        table.state.capsule, RL_PLACER_CAPSULE
-    )
-    if placer.node_count > rule._rule.node_count or not 0 < rule._rule.total <= placer.live_count:
-        raise _unsatisfied()
-    return placer
-
-
-cdef size_t _met_max(table, const rl_placer *placer) except 0:
-    """The most distinct positions a key can meet. Partition tables include non-live ones."""
-    most = getattr(table.state, "met_max", None)
-    return placer.live_count if most is None else <size_t>most
-
-
-def live(placer):
-    """The positions that keys can be placed on, ascending, as a list."""
-    cdef const rl_placer *state
-    cdef size_t i
-    if placer.state is None:
-        return []
-    state = <const rl_placer *>PyCapsule_GetPointer(placer.state.capsule, RL_PLACER_CAPSULE)
-    if state.live == NULL:
-        return list(range(state.live_count))
-    return [state.live[i] for i in range(state.live_count)]
+    Nodes that were not chosen do not affect the choice. So the row without its excluded nodes is
+    right whenever it is long enough, as when no replica is down, or a whole datacenter is.
+    """
+    cdef const uint64_t *excluded = choice.placer.excluded
+    cdef size_t kept = 0, at
+    rl_successors_row(rows, choice.ring.ring, value, row)
+    if excluded == NULL:
+        return True
+    for at in range(rows.total):
+        row[kept] = row[at]
+        kept += not rl_has_bit(excluded, row[kept])
+    return kept == choice.rule.total
 
 
 cdef inline void _first_nodes(
@@ -650,45 +340,290 @@ cdef inline void _first_nodes(
         order.placer.replicas(order.placer, hashes, count, width, out, order.seen)
 
 
-cdef int _placer_blocks(
-    const rl_keys *keys, Room *room, size_t width_max, uint32_t *out, size_t lo, size_t hi,
-    rl_scratch *scratch,
-) noexcept nogil:
-    """Look up replicas by block. 0 if a key cannot be decoded, -1 if the rule fails."""
+cdef int _choose_on_ring(void *context, rl_key_block *block) noexcept nogil:
+    cdef const Choice *choice = <Choice *>context
+    cdef const rl_ring_view *ring = choice.ring
+    cdef size_t total = choice.rule.total, i
+    cdef uint32_t *out = choice.out + block.at * total
+    cdef uint32_t row[RL_REPLICAS_MAX]
+    cdef bint has_rows = choice.rows != NULL and choice.placer.excluded == NULL
+    if has_rows and block.words != NULL:
+        rl_successors_word_rows(choice.rows, ring.ring, ring.hasher, block.words, block.count, out)
+        return 0
+    rl_key_block_prepare(block, choice.placer)
+    if has_rows:
+        rl_successors_rows(choice.rows, ring.ring, block.hashes, block.count, out)
+        return 0
+    for i in range(block.count):
+        if choice.rows != NULL and _read_row(choice, choice.rows, block.hashes[i], row):
+            memcpy(out + i * total, row, total * sizeof(uint32_t))
+        elif rl_choose_replicas(
+            &choice.room.chooser, _from_hash(choice.room, ring, block.hashes[i]), out + i * total
+        ):
+            return -1
+    return 0
+
+
+cdef int _choose_in_order(void *context, rl_key_block *block) noexcept nogil:
+    cdef Choice *choice = <Choice *>context
+    cdef Room *room = choice.room
     cdef rl_order *order = &room.order
-    cdef const rl_placer *placer = order.placer
-    cdef uint64_t buffer[RL_BLOCK_KEYS]
-    cdef rl_span spans[RL_BLOCK_KEYS]
-    cdef const uint64_t *words
-    cdef size_t at = lo, size, i, short, total = room.chooser.rule.total, width = total
-    while at < hi:
-        size = min(hi - at, <size_t>RL_BLOCK_KEYS)
-        if keys.is_words:
-            words = keys.words(keys, at, size, buffer, scratch)
-            if words == NULL:
-                return 0
-            if placer.span_replicas != NULL:
-                rl_placer_word_spans(words, size, buffer, spans)
+    cdef size_t total = choice.rule.total, width = choice.width, short = 0, i
+    rl_key_block_prepare(block, choice.placer)
+    _first_nodes(order, block.hashes, block.spans, block.count, width, room.out)
+    for i in range(block.count):
+        order.hash, order.span = block.hashes[i], &block.spans[i]
+        order.known, order.known_count = room.out + i * width, width
+        if rl_choose_replicas(&room.chooser, order, choice.out + (block.at + i) * total) != 0:
+            return -1
+        short += order.known_count > width
+    if short > block.count // 8:  # starting wider is cheaper than retrying
+        choice.width = min(2 * width, choice.width_max)
+    return 0
+
+
+@cython.final
+@cython.no_gc_clear  # the choice points into the state and the rule
+cdef class Chooser:
+    """A rule on one table, applied in the order in which a key meets the nodes.
+
+    A ring is walked for each key until the walks have cost as much as building the rows of all its
+    points. Then the rows are built, if they fit in `bytes_max`. A chooser from `without` has
+    no rows of its own, and uses those of the whole ring.
+    """
+
+    cdef Choice _choice
+    cdef readonly Rule rule
+    cdef readonly Py_ssize_t bytes_max
+    cdef object _state
+    cdef Chooser _whole  # None, or the chooser that this one was derived from
+    cdef object _names
+    cdef rl_name_cache _name_cache
+    cdef object _building
+    cdef list _cell  # holds None, or the successors
+    cdef size_t _walked
+
+    def __dealloc__(self):
+        rl_name_cache_free(&self._name_cache)
+
+    def __cinit__(self, table not None, Rule rule not None, Py_ssize_t bytes_max):
+        if table.live_count == 0 or rule._rule.node_count != <size_t>len(table.nodes):
+            raise _unsatisfied()
+        cdef const rl_placer *placer = <const rl_placer *>PyCapsule_GetPointer(
+            table.capsule, RL_PLACER_CAPSULE
+        )
+        if not 0 < rule._rule.total <= placer.live_count:
+            raise _unsatisfied()
+        self._choice.rule, self._choice.placer = &rule._rule, placer
+        self._choice.ring = placer.ring if placer.inner == NULL else placer.inner.ring
+        if self._choice.ring != NULL and placer.node_count != rule._rule.node_count:
+            raise _unsatisfied()
+        self.rule, self.bytes_max = rule, bytes_max
+        self._state, self._names = table.state, table.names
+        self._name_cache.names = <PyObject *>self._names
+        self._name_cache.count = <uint32_t>placer.node_count
+        self._cell = [None]
+        if placer.ring != NULL:
+            self._building = threading.Lock()
+
+    def without(self, table not None):
+        """The chooser for a table that skips some nodes of this one, or None if it has no choice.
+
+        It does not visit the other nodes.
+        """
+        cdef const rl_placer *placer = <const rl_placer *>PyCapsule_GetPointer(
+            table.capsule, RL_PLACER_CAPSULE
+        )
+        if placer.inner != self._choice.placer:
+            raise ValueError("the table skips the nodes of another table")
+        cdef Rule rule = self.rule.without(table.state.positions)
+        if rule._rule.total == 0:
+            return None
+        cdef Chooser chooser = Chooser(table, rule, 0)
+        chooser._whole, chooser._cell = self, self._cell
+        return chooser
+
+    @property
+    def nbytes(self):
+        """Bytes of its own rows and their index; 0 until they are made."""
+        cdef _Successors successors = <_Successors>rl_cell_take(self._cell)
+        if successors is None or self._whole is not None:
+            return 0
+        return sum([buffer.nbytes for buffer in successors._buffers])
+
+    cdef inline _Successors _successors(self, size_t more):
+        """The rows of the whole ring, if it has them, or `more` further keys make them worth it."""
+        cdef _Successors successors = <_Successors>rl_cell_take(self._cell)
+        if successors is not None or self._choice.ring == NULL:
+            return successors
+        self._walked += more
+        if self._walked < self._choice.ring.ring.count:
+            return None
+        return (self if self._whole is None else self._whole)._build_successors()
+
+    cdef _Successors _build_successors(self):
+        cdef rl_successors plan
+        if self._building is None:  # the table skips nodes, so the rule is not the whole ring's
+            return None
+        rl_successors_plan(&plan, self._choice.rule, self._choice.ring.ring.count)
+        if _rows_bytes(&plan) + 2 * plan.count > <size_t>self.bytes_max:
+            return None
+        # Walk instead of waiting: after a fork, the thread that builds is gone.
+        if not self._building.acquire(False):
+            return None
+        try:
+            if self._cell[0] is None:
+                self._cell[0] = _Successors.build(&plan, self.rule, self._choice.ring)
+        finally:
+            self._building.release()
+        return self._cell[0]
+
+    def recent(self, policy):
+        """The tuple for a table's cell `recent_policies` (excluding.h)."""
+        return policy, self.rule.is_short, self.names, self.handoffs
+
+    # --- one key --------------------------------------------------------------------------------
+
+    def walk(self, key):
+        """The positions of the replicas of one key, as a list."""
+        cdef uint32_t row[RL_REPLICAS_MAX]
+        cdef size_t i
+        self._row(key, row)
+        return [row[i] for i in range(self._choice.rule.total)]
+
+    def names(self, key):
+        """The names of the replicas of one key, as a list."""
+        cdef uint32_t row[RL_REPLICAS_MAX]
+        self._row(key, row)
+        return self._named(row, self._choice.rule.total)
+
+    def handoffs(self, key, limit not None):
+        """The names of the first `limit` handoffs of one key, as a list."""
+        cdef uint32_t row[RL_REPLICAS_MAX]
+        cdef size_t most = _at_most(limit, rl_placer_met_max(self._choice.placer)), count
+        cdef uint64_t value
+        cdef rl_span span
+        cdef rl_key_room text
+        cdef Room room
+        rl_key_span(key, -1, &span, &text)
+        room.heap = NULL
+        try:
+            _open_for(&room, &self._choice, most)
+            if self._choice.ring != NULL:
+                value = rl_hash_bytes(&self._choice.placer.hasher, span.data, span.size)
+                self._ring_row(value, row)
+                _from_hash(&room, self._choice.ring, value)
             else:
-                rl_hash_words(&placer.hasher, words, size, buffer)
-        else:
-            size = keys.spans(keys, at, size, spans, scratch)
-            if size == 0:
-                return 0
-            if placer.span_replicas == NULL:
-                rl_hash_spans(&placer.hasher, spans, size, buffer)
-        _first_nodes(order, buffer, spans, size, width, room.out)
-        short = 0
-        for i in range(size):
-            order.hash, order.span = buffer[i], &spans[i]
-            order.known, order.known_count = room.out + i * width, width
-            if rl_choose_replicas(&room.chooser, order, out + (at + i) * total) != 0:
-                return -1
-            short += order.known_count > width
-        if short > size // 8:  # starting wider is cheaper than retrying
-            width = min(2 * width, width_max)
-        at += size
-    return 1
+                self._ordered_row(&room, &span, most, row)
+            if rl_choose_handoffs(&room.chooser, &room.order, row, most, room.out, &count) != 0:
+                raise _unsatisfied()
+            return self._named(room.out, count)
+        finally:
+            rl_key_release(&text)
+            free(room.heap)
+
+    cdef inline list _named(self, const uint32_t *positions, size_t count):
+        cdef size_t i
+        if type(self._names) is tuple:
+            return rl_table_names(&self._name_cache, positions, <Py_ssize_t>count)
+        return [self._names[positions[i]] for i in range(count)]
+
+    cdef inline int _row(self, key, uint32_t *row) except -1:
+        if self._choice.ring == NULL:
+            return self._placer_row(key, row)
+        return self._ring_row(_hash(&self._choice.placer.hasher, key), row)
+
+    cdef int _ring_row(self, uint64_t value, uint32_t *row) except -1:
+        cdef _Successors successors = self._successors(1)
+        if successors is not None and _read_row(&self._choice, &successors._successors, value, row):
+            return 0
+        return self._walked_row(value, row)
+
+    cdef int _walked_row(self, uint64_t value, uint32_t *row) except -1:
+        cdef Room room
+        _open_for(&room, &self._choice, 0)
+        _from_hash(&room, self._choice.ring, value)
+        cdef int failed = rl_choose_replicas(&room.chooser, &room.order, row)
+        free(room.heap)
+        if failed:
+            raise _unsatisfied()
+        return 0
+
+    cdef int _placer_row(self, key, uint32_t *row) except -1:
+        cdef rl_span span
+        cdef rl_key_room text
+        cdef Room room
+        rl_key_span(key, -1, &span, &text)
+        room.heap = NULL
+        try:
+            _open_for(&room, &self._choice, 0)
+            return self._ordered_row(&room, &span, 0, row)
+        finally:
+            rl_key_release(&text)
+            free(room.heap)
+
+    cdef int _ordered_row(
+        self, Room *room, const rl_span *span, size_t more, uint32_t *row
+    ) except -1:
+        """Choose in a placer's order. `more` further nodes will be needed afterwards."""
+        cdef const rl_placer *placer = self._choice.placer
+        cdef rl_order *order = &room.order
+        order.span, order.known = span, order.room
+        order.known_count = min(self._choice.rule.total + more, order.met_max)
+        if placer.span_replicas == NULL:
+            order.hash = rl_hash_bytes(&placer.hasher, span.data, span.size)
+        _first_nodes(order, &order.hash, span, 1, order.known_count, order.room)
+        if rl_choose_replicas(&room.chooser, order, row) != 0:
+            raise _unsatisfied()
+        return 0
+
+    # --- many keys ------------------------------------------------------------------------------
+
+    def rows(self):
+        """The replicas of every point of a ring, uint32, shape (points, total)."""
+        cdef const rl_ring_view *view = self._choice.placer.ring
+        if view == NULL:
+            raise ValueError("only a ring has points")
+        cdef rl_successors plan
+        cdef _Successors successors = <_Successors>rl_cell_take(self._cell)
+        cdef size_t count = view.ring.count
+        cdef uint32_t[:, ::1] out = np.empty((count, self._choice.rule.total), np.uint32)
+        if successors is None:
+            rl_successors_plan(&plan, self._choice.rule, count)
+            successors = _Successors.build(&plan, self.rule, view)
+        with nogil:
+            rl_successors_unpack(&successors._successors, 0, count, &out[0, 0])
+        return np.asarray(out)
+
+    def lookup(self, column not None, uint32_t[:, ::1] out not None, Py_ssize_t lo, Py_ssize_t hi):
+        """out[lo:hi] = the positions of the replicas of keys [lo, hi) of the column."""
+        cdef Choice choice = self._choice
+        if not 0 <= lo <= hi <= len(column) or hi > out.shape[0]:
+            raise ValueError("the range lies outside the column or out")
+        if <size_t>out.shape[1] != choice.rule.total:
+            raise ValueError(f"out has {out.shape[1]} columns, not {choice.rule.total}")
+        if lo == hi:
+            return
+        cdef const rl_keys *keys = <const rl_keys *>PyCapsule_GetPointer(
+            column.capsule, RL_KEYS_CAPSULE
+        )
+        cdef _Successors successors = self._successors(<size_t>(hi - lo))
+        cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
+        cdef Room room
+        choice.rows = NULL if successors is None else &successors._successors
+        choice.room, choice.out, choice.width = &room, &out[0, 0], choice.rule.total
+        if choice.ring == NULL:
+            choice.width_max = min(rl_placer_met_max(choice.placer), 4 * choice.width)
+        _open_for(&room, &choice, <size_t>min(hi - lo, RL_BLOCK_KEYS) * choice.width_max)
+        cdef int result = rl_visit_blocks(
+            keys, <size_t>lo, <size_t>hi, 0, &scratch,
+            _choose_in_order if choice.ring == NULL else _choose_on_ring, &choice,
+        )
+        free(room.heap)
+        if result == RL_BLOCKS_STOPPED:
+            raise _unsatisfied()
+        if result == RL_BLOCKS_BAD_KEY:
+            column.raise_error(scratch.error, scratch.error_index)
 
 
 def by_rank(uint32_t[:, ::1] rows not None, const uint8_t[::1] ranks not None):

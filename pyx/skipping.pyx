@@ -10,11 +10,10 @@ from cpython.pythread cimport (
 from libc.stdint cimport uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
 
-from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer
-from csrc.ring cimport RL_RING_CAPSULE, rl_ring_view
+from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer, rl_placer_is_live
 from csrc.simd cimport rl_simd, rl_simd_force
 from csrc.skipping cimport (
-    rl_placer_is_live, rl_skipping, rl_skipping_init, rl_skipping_room_bytes, rl_skipping_tabulate,
+    rl_skipping, rl_skipping_init, rl_skipping_room_bytes, rl_skipping_tabulate,
 )
 
 rl_simd()  # decided here, under the import lock, and then only read
@@ -46,13 +45,14 @@ cdef void _return_spare(const rl_skipping *state) noexcept nogil:
 
 
 @cython.final
-@cython.no_gc_clear  # the C state points into the table
+@cython.no_gc_clear  # the C state points into the inner state
 cdef class State:
     """`table`, which has a live node, without the nodes at `positions`.
 
-    `rehashes` says that the table is a placer whose replicas are rehashed. A state whose
+    `rehashes` says that the table's replicas are rehashed. A state whose
     `live_count` is 0 has no capsule. If the table has 2**`power` partitions, the first `width`
-    replicas of each are computed in advance.
+    replicas of each are computed in advance. It refers only to the table's state, so the table may
+    cache it.
     """
 
     cdef rl_skipping _skipping
@@ -60,11 +60,10 @@ cdef class State:
     cdef uint32_t *_rows
     cdef size_t _row_bytes
     cdef Spare _spare
-    cdef readonly object table
+    cdef object _inner
     cdef readonly frozenset positions
     cdef readonly object capsule
     cdef readonly size_t live_count
-    cdef readonly size_t met_max
 
     def __cinit__(
         self, table, frozenset positions not None, bint rehashes, uint32_t power=0, size_t width=0
@@ -72,18 +71,12 @@ cdef class State:
         cdef rl_skipping *skipping = &self._skipping
         cdef size_t node_count = <size_t>len(table.nodes)
         cdef uint32_t position
-        table.check_wanted(1)
-        self.table, self.positions, self.live_count = table, positions, table.live_count
-        state = getattr(table, "state", None)
-        if state is None:
-            skipping.view = (
-                <const rl_ring_view *>PyCapsule_GetPointer(table.capsule, RL_RING_CAPSULE)
-            )[0]
-        else:
-            skipping.inner = <rl_placer *>PyCapsule_GetPointer(state.capsule, RL_PLACER_CAPSULE)
-            skipping.rehashes = rehashes
-            if skipping.inner.span_owners != NULL or type(state) is State:
-                raise ValueError("the nodes of this placer cannot be skipped")
+        cdef const rl_placer *inner = <const rl_placer *>PyCapsule_GetPointer(
+            table.capsule, RL_PLACER_CAPSULE
+        )
+        if inner.span_owners != NULL or inner.inner != NULL:
+            raise ValueError("the nodes of this placer cannot be skipped")
+        self._inner, self.positions, self.live_count = table.state, positions, inner.live_count
         self._bits = <uint64_t *>calloc(node_count // 64 + 1, sizeof(uint64_t))
         if self._bits == NULL:
             raise MemoryError()
@@ -92,14 +85,11 @@ cdef class State:
                 raise ValueError(f"there is no position {each}")
             position = each
             self._bits[position // 64] |= <uint64_t>1 << position % 64
-            if state is None:
-                self.live_count -= <bint>(table.points_at(position) != 0)
-            else:
-                self.live_count -= rl_placer_is_live(skipping.inner, position)
-        skipping.met_max = getattr(state, "met_max", table.live_count)
+            self.live_count -= rl_placer_is_live(inner, position)
+        skipping.rehashes = rehashes
+        skipping.placer.inner, skipping.placer.excluded = inner, self._bits
         # A table of partitions also has drained nodes to offer, and repeats a node if it must.
-        self.met_max = self.live_count + (skipping.met_max - <size_t>table.live_count)
-        skipping.excluded = self._bits
+        skipping.placer.draining_count = inner.draining_count
         skipping.placer.node_count, skipping.placer.live_count = node_count, self.live_count
         rl_skipping_init(skipping)
         if rl_skipping_room_bytes(skipping):
@@ -116,7 +106,8 @@ cdef class State:
     cdef int _tabulate(self, uint32_t power, size_t width) except -1:
         if power > 24 or width > 32:
             raise ValueError(f"2**{power} rows of {width} replicas are too many")
-        cdef uint64_t *seen = <uint64_t *>calloc(len(self.table.nodes) // 64 + 1, sizeof(uint64_t))
+        cdef size_t seen_words = self._skipping.placer.node_count // 64 + 1
+        cdef uint64_t *seen = <uint64_t *>calloc(seen_words, sizeof(uint64_t))
         self._rows = <uint32_t *>calloc(width << power, sizeof(uint32_t))
         if seen == NULL or self._rows == NULL:
             free(seen)

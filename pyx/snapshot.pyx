@@ -11,13 +11,13 @@ from cpython.ref cimport PyObject
 from libc.stdint cimport uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport calloc, free, malloc
 
+from csrc.blocks cimport rl_key_block, rl_visit_blocks
 from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_table_calls
 from csrc.hash cimport rl_span
-from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
+from csrc.keys cimport RL_KEYS_CAPSULE, rl_keys, rl_scratch
 from csrc.namecache cimport rl_name_at, rl_name_cache, rl_name_cache_free
 from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
-from csrc.ring cimport RL_RING_CAPSULE, rl_ring_view
 from csrc.simd cimport rl_simd, rl_simd_force
 from csrc.snapshot cimport (
     RL_OWNER_NO_MEMORY, RL_OWNER_SURROGATE, rl_owner_bytes, rl_owner_i64, rl_owner_text,
@@ -62,39 +62,35 @@ def simd_force(int level):
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
-@cython.no_gc_clear  # the C snapshot points into the table for as long as this object exists
+@cython.no_gc_clear  # the C snapshot points into the state for as long as this object exists
 @cython.auto_pickle(False)
 cdef class SnapshotBase:
     """The base class of `Snapshot`: the lookups of one key, and the kernels for columns."""
 
     cdef rl_snapshot _c  # its live_count is 0 until it is initialised
     cdef rl_name_cache _cache
-    cdef readonly object _table
+    cdef readonly object _state
     cdef readonly object _names
     cdef readonly object _int_keys
     cdef readonly object _watcher  # None, or a function that sees each int key
 
-    def __init__(self, table not None, names not None, int_keys=None, watcher=None):
-        if self._table is not None:
+    def __init__(self, state not None, names not None, int_keys=None, watcher=None):
+        if self._state is not None:
             raise TypeError("the snapshot is already initialised and may be in use")
-        cdef uint32_t count = len(names), live = table.live_count
+        cdef const rl_placer *placer = <const rl_placer *>PyCapsule_GetPointer(
+            state.capsule, RL_PLACER_CAPSULE
+        )
+        cdef uint32_t count = len(names), live = <uint32_t>placer.live_count
         cdef bint as_text = int_keys == "text"
-        cdef const rl_placer *placer
         if live == 0:
             raise EmptyRingError("a snapshot needs a node that has a positive weight")
         if live > count:
             raise ValueError(f"the table has more than {count} nodes")
-        state = getattr(table, "state", None)
-        if state is None:
-            rl_snapshot_of_ring(
-                &self._c,
-                <const rl_ring_view *>PyCapsule_GetPointer(table.capsule, RL_RING_CAPSULE),
-                count, live, as_text,
-            )
+        if placer.ring != NULL:
+            rl_snapshot_of_ring(&self._c, placer.ring, count, live, as_text)
         else:
-            placer = <const rl_placer *>PyCapsule_GetPointer(state.capsule, RL_PLACER_CAPSULE)
             rl_snapshot_of_placer(&self._c, placer, count, as_text)
-        self._table = table
+        self._state = state
         self._names = names
         self._int_keys = int_keys
         self._watcher = watcher
@@ -248,7 +244,6 @@ cdef class SnapshotBase:
                 raise MemoryError()
         done = _find(&self._c, keys, wanted, out, <size_t>lo, <size_t>hi, &scratch, seen)
         free(seen)
-        rl_scratch_free(&scratch)
         if not done:
             column.raise_error(scratch.error, scratch.error_index)
         return 0
@@ -266,40 +261,31 @@ cdef bint _has_keys(column, Py_ssize_t size, Py_ssize_t lo, Py_ssize_t hi) excep
     return lo < hi
 
 
+# The lookup of a column. Each key from `lo` on gets `wanted` positions in `out`.
+ctypedef struct Lookup:
+    const rl_snapshot *snapshot
+    size_t lo
+    size_t wanted
+    uint32_t *out
+    uint64_t *seen
+
+
+cdef int _find_block(void *context, rl_key_block *block) noexcept nogil:
+    cdef const Lookup *lookup = <Lookup *>context
+    cdef uint32_t *out = lookup.out + (block.at - lookup.lo) * lookup.wanted
+    rl_snapshot_lookup(
+        lookup.snapshot, block.words, block.spans, block.count, lookup.wanted, out, lookup.seen
+    )
+    return 0
+
+
 cdef inline bint _find(
     const rl_snapshot *snapshot, const rl_keys *keys, size_t wanted, uint32_t *out, size_t lo,
     size_t hi, rl_scratch *scratch, uint64_t *seen,
 ) noexcept:
-    # For a few keys, releasing the GIL would cost more than the lookups.
-    if keys.needs_gil or (keys.is_words and hi - lo <= FEW_KEYS):
-        return _blocks(snapshot, keys, wanted, out, lo, hi, scratch, seen)
-    with nogil:
-        return _blocks(snapshot, keys, wanted, out, lo, hi, scratch, seen)
-
-
-cdef bint _blocks(
-    const rl_snapshot *snapshot, const rl_keys *keys, size_t wanted, uint32_t *out, size_t lo,
-    size_t hi, rl_scratch *scratch, uint64_t *seen,
-) noexcept nogil:
-    """Look up keys [lo, hi), a block at a time. False if a key cannot be decoded."""
-    cdef uint64_t buffer[RL_BLOCK_KEYS]
-    cdef rl_span spans[RL_BLOCK_KEYS]
-    cdef const uint64_t *words = NULL
-    cdef size_t size
-    while lo < hi:
-        size = min(hi - lo, <size_t>RL_BLOCK_KEYS)
-        if keys.is_words:
-            words = keys.words(keys, lo, size, buffer, scratch)
-            if words == NULL:
-                return False
-        else:
-            size = keys.spans(keys, lo, size, spans, scratch)
-            if size == 0:
-                return False
-        rl_snapshot_lookup(snapshot, words, spans, size, wanted, out, seen)
-        out += size * wanted
-        lo += size
-    return True
+    """Look up keys [lo, hi). False if a key cannot be decoded."""
+    cdef Lookup lookup = Lookup(snapshot, lo, wanted, out, seen)
+    return rl_visit_blocks(keys, lo, hi, FEW_KEYS, scratch, _find_block, &lookup)
 
 
 cdef bint _owners_in(

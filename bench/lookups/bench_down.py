@@ -16,6 +16,7 @@ from bench.support import peers
 from bench.support.cases import scaled, user_keys, words
 from bench.support.harness import Absent, Case, Compare, Contestant, Within
 from ringleader import Exclusion, HashRing, Replicas
+from ringleader.placement import BoundedLoads
 
 POLICY = Replicas({"eu": 2, "us": 2, "ap": 1}, spread="even-zone")
 CALLS = scaled(5_000, 100)
@@ -26,6 +27,7 @@ pytestmark = [pytest.mark.parametrize("size", [10, 100, 1_000]), pytest.mark.hea
 
 
 def served(size: int, **options: Any) -> HashRing:
+    """`options` are those of the columns that it has served. Single keys need no such table."""
     on = fleet(scaled(size, 10 + size // 50))
     for each in ({}, options, options):  # one call earns the table, and the next its successors
         on.lookup_replicas(words(2 * on.point_count), POLICY, **each)
@@ -68,8 +70,8 @@ def by_definition(on: HashRing, key: str, down: Any) -> list[str]:
     return [node.name for node in POLICY.choose(order)]
 
 
-def test_node(compare: Compare, size: int) -> None:
-    (on, down), keys = one_name(size), user_keys(CALLS)
+def node_case(size: int, down: Any, how: str) -> Case:
+    on, keys = served(size), user_keys(CALLS)
 
     def loop() -> Any:
         for key in keys:
@@ -77,8 +79,32 @@ def test_node(compare: Compare, size: int) -> None:
         return answer
 
     assert loop() == by_definition(on, keys[-1], down)
-    title = f"Find 5 replicas of one key while a node is down, {len(on):,} nodes"
-    compare(case(title, "call", CALLS, 2, loop, healthy_loop(on, keys)))
+    title = f"Find 5 replicas of one key while {how}, {len(on):,} nodes"
+    return case(title, "call", CALLS, 2, loop, healthy_loop(on, keys))
+
+
+def test_node(compare: Compare, size: int) -> None:
+    compare(node_case(size, {fleet(2).names[1]}, "a node is down"))
+
+
+def test_keys_of_a_dict(compare: Compare, size: int) -> None:
+    compare(node_case(size, {fleet(2).names[1]: 0}.keys(), "a dict's key is excluded"))
+
+
+@pytest.mark.parametrize("what", ["node", "datacenter"])
+def test_acquire(compare: Compare, size: int, what: str) -> None:
+    on, keys = served(size), user_keys(CALLS)
+    of_ap = [node.name for node in on.nodes if node.dc == "ap"]
+    loads, down = BoundedLoads(on, margin=2), frozenset(of_ap[:1] if what == "node" else of_ap)
+
+    def loop(exclude: frozenset[str] | None) -> Any:
+        for key in keys:
+            loads.release(answer := loads.acquire(key, exclude=exclude))
+        return answer
+
+    assert loop(down) == on.get_node(keys[-1], exclude=down)
+    title = f"Acquire and release a node while a {what} is down, {len(on):,} nodes"
+    compare(case(title, "call", CALLS, 3, lambda: loop(down), lambda: loop(None)))
 
 
 def driver_without(on: HashRing, keys: list[str], down: Exclusion) -> Contestant | Absent:
@@ -98,7 +124,7 @@ def driver_without(on: HashRing, keys: list[str], down: Exclusion) -> Contestant
 
 def test_datacenter(compare: Compare, size: int) -> None:
     down = Exclusion(node for node in fleet(size).nodes if node.dc == "ap")
-    on, keys = served(size, exclude=down, allow_fewer=True), user_keys(CALLS)
+    on, keys = served(size), user_keys(CALLS)
 
     def loop() -> Any:
         for key in keys:
@@ -124,7 +150,7 @@ def test_column(compare: Compare, size: int) -> None:
 
 
 def test_group_keys(compare: Compare, size: int) -> None:
-    (on, down), keys = one_name(size), user_keys(CALLS)
+    on, down, keys = served(size), {fleet(2).names[1]}, user_keys(CALLS)
     requests = [keys[at : at + 10] for at in range(0, CALLS, 10)]
 
     def loop(exclude: set[str] | None) -> Any:

@@ -21,9 +21,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader._internal.hashes import resolve_hash
-from ringleader._reference.keys import Column, key_bytes
+from ringleader._reference.keys import Column
 from ringleader._reference.log import Block, Entries, Log
-from ringleader._reference.ring import Table
+from ringleader._reference.placer import Placer
+from ringleader._reference.ring import State
 from ringleader.errors import SettingError, SettingTypeError
 from ringleader.placement.ring import HashRing, points_of
 
@@ -56,22 +57,23 @@ class Ring:
             )
         nodes = ring.nodes
         counts = [points_of(node, ring.vnodes) for node in nodes]
-        self._table = Table(*resolve_hash(ring.hash, ring.seed), nodes, counts)
         self.names = tuple(node.name for node in nodes)
+        self._state = State(*resolve_hash(ring.hash, ring.seed), self.names, counts)
+        self._table = Placer(self._state, nodes)
 
     @property
     def tokens(self) -> NDArray[np.uint64]:
         """All tokens, in ascending order."""
-        return self._table.tokens()
+        return self._state.tokens()
 
     @property
     def token_owners(self) -> NDArray[np.uint32]:
         """For each of `tokens`, the position of its node in `names`."""
-        return self._table.owners()
+        return self._state.owners()
 
     def get_node(self, key: Key) -> str:
         """Return the name of the node that owns `key`."""
-        return self.names[self._table.owner(key_bytes(key))]
+        return self.names[self._table.owner(key)]
 
     def get_nodes(self, key: Key, n: int) -> list[str]:
         """Return the names of the first `n` distinct nodes clockwise from `key`."""

@@ -32,3 +32,13 @@ cdef extern from "bounded.h" nogil:
         const rl_ring *ring, uint64_t hash, const uint32_t *ranks, const rl_loads *state,
         uint32_t *owner
     ) noexcept
+    ctypedef struct rl_left_out:
+        const uint32_t *positions
+        size_t count
+        const uint64_t *bits
+        uint64_t all_shares
+        uint64_t usable_shares
+    uint32_t rl_bounded_find_among(
+        const rl_ring *ring, uint64_t hash, const uint32_t *ranks, const rl_loads *state,
+        const rl_left_out *left_out, uint32_t *owner
+    ) noexcept

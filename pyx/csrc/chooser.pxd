@@ -38,6 +38,7 @@ cdef extern from "chooser.h" nogil:
         const rl_rule *rule
     size_t rl_chooser_bytes(const rl_rule *rule) noexcept
     rl_chooser rl_chooser_in(void *memory, const rl_rule *rule) noexcept
+    void rl_chooser_leave_out(const rl_chooser *chooser, const uint64_t *excluded) noexcept
     void rl_rule_plan(rl_rule *rule, const rl_chooser *chooser) noexcept
     int rl_choose_replicas(const rl_chooser *chooser, rl_order *order, uint32_t *row) noexcept
     int rl_choose_handoffs(

@@ -1,6 +1,15 @@
+from cpython.ref cimport PyObject
+
 cdef extern from "excluding.h":
+    enum: RL_FEW_NAMES_MAX
+    ctypedef struct rl_few_names:
+        Py_ssize_t count
+        PyObject **names
+    bint rl_few_names_of(rl_few_names *few, object exclude, Py_ssize_t count_max) except -1
+    bint rl_few_names_have(const rl_few_names *few, object name) noexcept
+    void rl_few_names_free(rl_few_names *few) noexcept
+    bint rl_surely_lacks(object exclude, object name) except -1
     object rl_prepared_table(list cell, object exclude, object own)
     enum: RL_NAMES
     enum: RL_HANDOFFS
     object rl_policy_method(list cell, dict policies, object policy, bint allows_fewer, int method)
-    bint rl_surely_lacks(object exclude, object name) except -1

@@ -1,5 +1,6 @@
 from libc.stdint cimport uint32_t, uint64_t
 from csrc.hash cimport rl_hasher, rl_span
+from csrc.ring cimport rl_ring_view
 
 cdef extern from "placer.h" nogil:
     const char *RL_PLACER_CAPSULE
@@ -9,6 +10,10 @@ cdef extern from "placer.h" nogil:
         size_t node_count
         size_t live_count
         const uint32_t *live
+        size_t draining_count
+        const rl_ring_view *ring
+        const rl_placer *inner
+        const uint64_t *excluded
         void (*owners)(
             const rl_placer *placer, const uint64_t *hashes, size_t count, uint32_t *out
         ) noexcept nogil
@@ -26,6 +31,6 @@ cdef extern from "placer.h" nogil:
             const rl_placer *placer, const rl_span *spans, size_t count, size_t wanted,
             uint32_t *out, uint64_t *seen
         ) noexcept nogil
-    void rl_placer_word_spans(
-        const uint64_t *words, size_t count, uint64_t *bytes, rl_span *spans
-    ) noexcept
+    size_t rl_placer_met_max(const rl_placer *placer) noexcept
+    bint rl_has_bit(const uint64_t *bits, uint32_t position) noexcept
+    bint rl_placer_is_live(const rl_placer *placer, uint32_t position) noexcept

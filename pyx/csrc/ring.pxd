@@ -15,7 +15,6 @@ cdef extern from "ring.h" nogil:
         uint32_t *owners
         uint32_t *starts
         rl_slice *slices
-    const char *RL_RING_CAPSULE
     ctypedef struct rl_ring_view:
         const rl_ring *ring
         const rl_hasher *hasher

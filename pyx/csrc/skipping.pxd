@@ -1,15 +1,10 @@
 from libc.stdint cimport uint32_t, uint64_t
 from csrc.placer cimport rl_placer
-from csrc.ring cimport rl_ring_view
 
 cdef extern from "skipping.h" nogil:
     ctypedef struct rl_skipping:
         rl_placer placer
-        const rl_placer *inner
-        rl_ring_view view
         int rehashes
-        size_t met_max
-        const uint64_t *excluded
         void *(*borrow_spare)(const rl_skipping *state) noexcept nogil
         void (*return_spare)(const rl_skipping *state) noexcept nogil
         void *context
@@ -18,4 +13,3 @@ cdef extern from "skipping.h" nogil:
     void rl_skipping_tabulate(
         rl_skipping *state, uint32_t power, size_t width, uint32_t *rows, uint64_t *seen
     ) noexcept
-    bint rl_placer_is_live(const rl_placer *placer, uint32_t position) noexcept

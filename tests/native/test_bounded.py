@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from support.inverse import COLLIDING
 from support.placers import Named
+from support.rings import changing_ring, ring_table
 
 from ringleader._native import bounded as native
 from ringleader._native import keys as native_keys
@@ -45,7 +46,7 @@ def bounded(request: pytest.FixtureRequest) -> ModuleType:
 
 def table(module: ModuleType, counts: list[int], kind: int = 0) -> Any:
     nodes = named(*(f"n{i:03}" for i in range(len(counts))))
-    return RINGS[module].Table(kind, 0, 0, nodes, counts)
+    return ring_table(RINGS[module], kind, 0, 0, nodes, counts)
 
 
 def assigned(
@@ -78,7 +79,7 @@ def test_implementations_assign_alike(
     one, two = (table(module, counts) for module in (native, reference))
     found = assigned(native, one, hashes, room)
     assert found == assigned(reference, two, hashes, room)
-    owners = two.owners()[np.searchsorted(two.tokens(), hashes) % two.point_count]
+    owners = two.state.owners()[np.searchsorted(two.state.tokens(), hashes) % two.state.point_count]
     owned = np.bincount(owners, minlength=len(counts)).tolist()
     assert found[1] == sum(max(0, n - r) for n, r in zip(owned, room, strict=True))
     got = np.bincount(np.array(found[0], dtype=np.int64), minlength=len(counts))
@@ -104,7 +105,7 @@ def test_many_surplus_keys(simd: str, size: int, slack: float) -> None:
         assert found == assigned(reference, table(reference, counts), hashes, room)
     assert max(np.bincount(np.array([0, *found[0]]))) <= room[0] + 1
     on = table(native, counts)
-    tokens, owners = on.tokens(), on.owners()
+    tokens, owners = on.state.tokens(), on.state.owners()
     own = owners[np.searchsorted(tokens, hashes) % 40]
     surplus = np.maximum(0, np.bincount(own, minlength=40) - room[0]).sum()
     assert found[1] == (np.array(found[0]) != own).sum() == surplus
@@ -123,18 +124,18 @@ def test_all_keys_are_one_key(bounded: ModuleType) -> None:
 
 def test_equal_tokens(bounded: ModuleType) -> None:
     nodes = named(*(name for pair in COLLIDING for name in pair))
-    on = RINGS[bounded].Table(0, 0, 0, nodes, [5] * 6)
-    hashes = np.concatenate([on.tokens(), on.tokens() + np.uint64(1)])
+    on = ring_table(RINGS[bounded], 0, 0, 0, nodes, [5] * 6)
+    hashes = np.concatenate([on.state.tokens(), on.state.tokens() + np.uint64(1)])
     found, _, _ = assigned(bounded, on, hashes, [10] * 6)
     assert np.bincount(found).tolist() == [10] * 6
 
 
 def test_a_changed_ring_has_other_ids() -> None:
-    base = native_ring.RingBase()
-    base._build(0, 0, 0, named("b", "d", "f"), [20, 20, 20])
-    base._add(0, Named("a"), 20)
-    base._drop(2)
-    other_table = reference_ring.Table(0, 0, 0, named("a", "b", "f"), [20, 20, 20])
+    base = changing_ring(native_ring)
+    base.build(0, 0, 0, named("b", "d", "f"), [20, 20, 20])
+    base.add(0, Named("a"), 20)
+    base.drop(2)
+    other_table = ring_table(reference_ring, 0, 0, 0, named("a", "b", "f"), [20, 20, 20])
     hashes = np.random.default_rng(1).integers(0, 2**64, 300, dtype=np.uint64)
     for room in ([100, 100, 100], [150, 50, 100]):
         assert assigned(native, base.table, hashes, room) == assigned(
@@ -233,7 +234,7 @@ def loads_of(module: ModuleType, margin: int = 0, limit: int = 2**62) -> Any:
                     slots[name] = len(names)
                     names.append(name)
                 mapping.append(slots[name])
-            counts = source.counts().tolist()
+            counts = source.state.counts().tolist()
             shares = [5 * count for count in counts]
             bounds = (shares, 4 * sum(counts), margin, [limit * bool(it) for it in counts])
             self._bind(before, source, source, tuple(names), len(counts), mapping, *bounds)
@@ -257,15 +258,17 @@ class Counters(RuleBasedStateMachine):
         self.nodes = start if any(start.values()) else {"n0": 3}
         self.implementations = {it: loads_of(it, margin, limit) for it in (native, reference)}
         self.held: list[str] = []
-        self.base = native_ring.RingBase()
+        self.base = changing_ring(native_ring)
         self.publish()
 
     def publish(self) -> None:
         nodes, counts = named(*self.nodes), [self.nodes[name] for name in sorted(self.nodes)]
-        self.base = native_ring.RingBase() if not self.base.table.nodes else self.base
-        self.base._build(0, 0, 0, nodes, counts)
+        self.base = changing_ring(native_ring) if not self.base.table.nodes else self.base
+        self.base.build(0, 0, 0, nodes, counts)
         self.implementations[native].cell.table = self.base.table
-        self.implementations[reference].cell.table = reference_ring.Table(0, 0, 0, nodes, counts)
+        self.implementations[reference].cell.table = ring_table(
+            reference_ring, 0, 0, 0, nodes, counts
+        )
 
     @rule(key=st.one_of(st.integers(-5, 60), st.text(max_size=3)))
     def acquire(self, key: Any) -> None:
@@ -276,7 +279,7 @@ class Counters(RuleBasedStateMachine):
         on = self.implementations[reference].cell.table
         total = sum(name in self.nodes for name in self.held) + 1
         whole = sum(self.nodes.values())
-        walk = [on.nodes[at].name for at in on.walk(reference_keys.key_bytes(key), on.live_count)]
+        walk = [on.nodes[at].name for at in on.walk(key, on.live_count)]
         below = [name for name in walk if self.held.count(name) < self.limit]
         if not below:
             for implementation in self.implementations.values():

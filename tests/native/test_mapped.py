@@ -13,6 +13,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from support.rings import ring_table
 from support.scale import scaled, seeds
 
 from ringleader import HashRing, Node, Snapshot, kernels
@@ -43,7 +44,9 @@ def mapped(request: pytest.FixtureRequest) -> ModuleType:
 
 
 def encoded(bits: tuple[int, int] | None = None, tokens: list[int] | None = GIVEN) -> bytes:
-    return bytes(reference.encode(reference_ring.Table(0, 7, 0, NODES, COUNTS, tokens), 0, bits))
+    return bytes(
+        reference.encode(ring_table(reference_ring, 0, 7, 0, NODES, COUNTS, tokens), 0, bits)
+    )
 
 
 def header_of(data: bytes | bytearray) -> reference.Header:
@@ -63,16 +66,17 @@ def section(data: bytes | bytearray, number: int) -> slice:
 def answers(module: ModuleType, data: bytes) -> Any:
     """The error of a parser, or all that a caller can learn from the file."""
     try:
-        table, names, int_keys = module.parse(data)
+        state, names, int_keys = module.parse(data)
     except FormatError as error:
         return type(error), str(error)
-    widths = range(1, table.live_count + 1)
+    widths = range(1, len(reference.parse(data)[0].live) + 1)
     if module is reference:
-        rows = [[table.walk(key.to_bytes(8, "little"), n) for key in KEYS] for n in widths]
+        hashes = [state.hash(key.to_bytes(8, "little")) for key in KEYS]
+        rows = [[state.replicas(value, n) for value in hashes] for n in widths]
     elif kernels.PURE:
         pytest.skip("only the compiled snapshot looks up keys in a compiled table")
     else:
-        snapshot = Snapshot(table, names)
+        snapshot = Snapshot(state, names)
         rows = [snapshot.lookup_replicas(np.array(KEYS), n).tolist() for n in widths]
         assert [[snapshot.position(key)] for key in KEYS] == rows[0]
     return names, int_keys, rows
@@ -84,8 +88,8 @@ def test_both_write_the_same_bytes(points: int, simd: str) -> None:
     tokens = [random.getrandbits(64) >> random.choice([0, 0, 9, 62]) for _ in range(points)]
     counts = [points // 2, 0, 0, points - points // 2, 0]
     settings = (3, 2**64 - 1, 5, NODES, counts, tokens)
-    data = bytes(native.encode(native_ring.Table(*settings), 2))
-    assert data == reference.encode(reference_ring.Table(*settings), 2)
+    data = bytes(native.encode(ring_table(native_ring, *settings), 2))
+    assert data == reference.encode(ring_table(reference_ring, *settings), 2)
     assert answers(native, data) == answers(reference, data)
     assert answers(native, data)[:2] == (tuple(node.name for node in NODES), 2)
 

@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 from support.inverse import COLLIDING, around, undo
 from support.placers import Named
+from support.rings import ring_table
 
 from ringleader._native import jump as native_jump
 from ringleader._native import keys as native_keys
@@ -85,14 +86,14 @@ def named(count: int) -> tuple[Named, ...]:
     return tuple(Named(f"n{i:06}") for i in range(count))
 
 
-def lookup(implementation: Implementation, replicas: Any, table: Any, keys: Any) -> list[list[int]]:
+def lookup(implementation: Implementation, replicas: Any, keys: Any) -> list[list[int]]:
     out = np.empty((len(keys), replicas.rule.total), dtype=np.uint32)
-    replicas.lookup(table, implementation.keys.Column(keys), out, 0, len(keys))
+    replicas.lookup(implementation.keys.Column(keys), out, 0, len(keys))
     return out.tolist()
 
 
 def ring_of(implementation: Implementation, counts: list[int], seed: int = 0) -> Any:
-    return implementation.ring.Table(0, seed, 0, named(len(counts)), counts)
+    return ring_table(implementation.ring, 0, seed, 0, named(len(counts)), counts)
 
 
 @pytest.mark.soak
@@ -109,28 +110,28 @@ def test_implementations_on_rings(simd: str, seed: int, spread: int, by_dc: bool
               for group in rule.groups]  # fmt: skip
     one, two = IMPLEMENTATIONS["native"], IMPLEMENTATIONS["reference"]
     table, plain = ring_of(one, counts, seed), ring_of(two, counts, seed)
-    walked = native.RingReplicas(table, native.Rule(*rule), 0)
-    made = native.RingReplicas(table, native.Rule(*rule), 2**30)
-    want = reference.RingReplicas(plain, reference.Rule(*rule), 0)
-    assert made.rows(table).tolist() == want.rows(plain).tolist()
-    keys = undo(around(table.tokens()), seed)
-    rows = lookup(two, want, plain, keys)
-    assert lookup(one, walked, table, keys) == rows
-    assert lookup(one, made, table, keys) == rows
+    walked = native.Chooser(table, native.Rule(*rule), 0)
+    made = native.Chooser(table, native.Rule(*rule), 2**30)
+    want = reference.Chooser(plain, reference.Rule(*rule), 0)
+    assert made.rows().tolist() == want.rows().tolist()
+    keys = undo(around(table.state.tokens()), seed)
+    rows = lookup(two, want, keys)
+    assert lookup(one, walked, keys) == rows
+    assert lookup(one, made, keys) == rows
     assert walked.nbytes == 0
     assert made.nbytes > 0
     texts = [f"key-{i}" for i in range(30)]
-    rows = lookup(two, want, plain, texts)
-    assert lookup(one, walked, table, texts) == lookup(one, made, table, texts) == rows
-    assert [made.walk(table, key) for key in texts] == rows
-    assert [walked.walk(table, key) for key in texts] == rows
-    assert [want.walk(plain, key) for key in texts] == rows
+    rows = lookup(two, want, texts)
+    assert lookup(one, walked, texts) == lookup(one, made, texts) == rows
+    assert [made.walk(key) for key in texts] == rows
+    assert [walked.walk(key) for key in texts] == rows
+    assert [want.walk(key) for key in texts] == rows
     names = [[f"n{position:06}" for position in row] for row in rows]
-    assert [made.names(table, key) for key in texts] == names
-    assert [want.names(plain, key) for key in texts] == names
+    assert [made.names(key) for key in texts] == names
+    assert [want.names(key) for key in texts] == names
     for key, limit in zip(texts, [0, 1, 3, 2**70] * 2, strict=False):
-        handoffs = want.handoffs(plain, key, limit)
-        assert made.handoffs(table, key, limit) == walked.handoffs(table, key, limit) == handoffs
+        handoffs = want.handoffs(key, limit)
+        assert made.handoffs(key, limit) == walked.handoffs(key, limit) == handoffs
 
 
 @pytest.mark.ci
@@ -141,16 +142,16 @@ def test_rows_of_every_width(simd: str, total: int) -> None:
     zones = [i % 7 for i in range(node_count)]
     rule = ([0] * node_count, [0] * node_count, zones, [total], 1)
     table, plain = ring_of(one, [3] * node_count), ring_of(two, [3] * node_count)
-    made = native.RingReplicas(table, native.Rule(*rule), 2**30)
-    want = reference.RingReplicas(plain, reference.Rule(*rule), 0)
+    made = native.Chooser(table, native.Rule(*rule), 2**30)
+    want = reference.Chooser(plain, reference.Rule(*rule), 0)
     keys = np.random.default_rng(total).integers(0, 2**64, 3001, dtype=np.uint64)
-    rows = lookup(one, made, table, keys)
+    rows = lookup(one, made, keys)
     assert made.nbytes > 0
     some = slice(None, None, 100)
-    assert rows[some] == lookup(two, want, plain, keys[some])
+    assert rows[some] == lookup(two, want, keys[some])
     # Nothing is written beside the rows asked for.
     out = np.full((50, total), 77, dtype=np.uint32)
-    made.lookup(table, native_keys.Column(keys[:50]), out, 7, 9)
+    made.lookup(native_keys.Column(keys[:50]), out, 7, 9)
     assert out[7:9].tolist() == rows[7:9]
     assert (out[:7] == 77).all()
     assert (out[9:] == 77).all()
@@ -162,10 +163,10 @@ def test_positions_beyond_16_bits(simd: str) -> None:
     node_count = 70_000
     rule = ([0] * node_count, [0] * node_count, [i % 3 for i in range(node_count)], [3], 1)
     table = ring_of(one, [1] * node_count)
-    made = native.RingReplicas(table, native.Rule(*rule), 2**30)
-    walked = native.RingReplicas(table, native.Rule(*rule), 0)
+    made = native.Chooser(table, native.Rule(*rule), 2**30)
+    walked = native.Chooser(table, native.Rule(*rule), 0)
     keys = np.random.default_rng(1).integers(0, 2**64, 80_000, dtype=np.uint64)
-    assert lookup(one, made, table, keys) == lookup(one, walked, table, keys)
+    assert lookup(one, made, keys) == lookup(one, walked, keys)
     assert made.nbytes > 0
 
 
@@ -173,13 +174,13 @@ def test_equal_tokens(simd: str) -> None:
     nodes = tuple(Named(name) for name in sorted(name for pair in COLLIDING for name in pair))
     count = len(nodes)
     rule = ([0] * count, [0] * count, [i % 3 for i in range(count)], [4], 1)
-    table = native_ring.Table(0, 0, 0, nodes, [40] * count)
-    plain = reference_ring.Table(0, 0, 0, nodes, [40] * count)
-    made = native.RingReplicas(table, native.Rule(*rule), 2**30)
-    want = reference.RingReplicas(plain, reference.Rule(*rule), 0)
-    keys = undo(around(table.tokens()))
-    rows = lookup(IMPLEMENTATIONS["native"], made, table, np.tile(keys, 3))
-    assert rows[: len(keys)] == lookup(IMPLEMENTATIONS["reference"], want, plain, keys)
+    table = ring_table(native_ring, 0, 0, 0, nodes, [40] * count)
+    plain = ring_table(reference_ring, 0, 0, 0, nodes, [40] * count)
+    made = native.Chooser(table, native.Rule(*rule), 2**30)
+    want = reference.Chooser(plain, reference.Rule(*rule), 0)
+    keys = undo(around(table.state.tokens()))
+    rows = lookup(IMPLEMENTATIONS["native"], made, np.tile(keys, 3))
+    assert rows[: len(keys)] == lookup(IMPLEMENTATIONS["reference"], want, keys)
 
 
 def rows_on_a_placer(name: str, seed: int, spread: int, by_dc: bool) -> list[Any]:
@@ -189,15 +190,15 @@ def rows_on_a_placer(name: str, seed: int, spread: int, by_dc: bool) -> list[Any
     placer = implementation.placer.Placer(
         implementation.jump.State(0, 0, 0, node_count), named(node_count)
     )
-    made = implementation.replicas.PlacerReplicas(placer, rule)
+    made = implementation.replicas.Chooser(placer, rule, 0)
     keys = np.random.default_rng(seed).integers(0, 2**64, 300, dtype=np.uint64)
     texts = [f"{key}" for key in keys[:40].tolist()]
-    rows = lookup(implementation, made, placer, texts)
-    assert [made.walk(placer, key) for key in texts] == rows
+    rows = lookup(implementation, made, texts)
+    assert [made.walk(key) for key in texts] == rows
     names = [[f"n{position:06}" for position in row] for row in rows]
-    assert [made.names(placer, key) for key in texts] == names
-    handoffs = [made.handoffs(placer, texts[limit], limit) for limit in (0, 1, 3, 39)]
-    return [rows, handoffs, lookup(implementation, made, placer, keys)]
+    assert [made.names(key) for key in texts] == names
+    handoffs = [made.handoffs(texts[limit], limit) for limit in (0, 1, 3, 39)]
+    return [rows, handoffs, lookup(implementation, made, keys)]
 
 
 #: Slow, and the same at every instruction level.
@@ -232,13 +233,13 @@ def test_a_rule_without_some_nodes(
         assert (ours.total, ours.is_short) == (plain.total, plain.is_short)
         rest = native_placer.Placer(native_skipping.State(table, gone, False), table.nodes)
         order = rest.walk("key", rest.live_count)
-        replicas = native.PlacerReplicas(rest, ours)
-        assert replicas.walk(rest, "key") == plain.choose(order)
+        replicas = native.Chooser(rest, ours, 0)
+        assert replicas.walk("key") == plain.choose(order)
         handoffs: list[int] = []
         chosen = plain.choose(order)
         while order := [at for at in order if at not in chosen]:
             handoffs += (chosen := plain.choose(order))
-        assert replicas.handoffs(rest, "key", node_count) == [table.names[at] for at in handoffs]
+        assert replicas.handoffs("key", node_count) == [table.names[at] for at in handoffs]
 
 
 def test_the_memory_of_a_large_fleet_is_not_on_the_stack() -> None:
@@ -247,10 +248,10 @@ def test_the_memory_of_a_large_fleet_is_not_on_the_stack() -> None:
     ring = ring_of(IMPLEMENTATIONS["native"], [1] * count)
     jump = native_placer.Placer(native_jump.State(0, 0, 0, count), named(count))
     for table, made in (
-        (ring, native.RingReplicas(ring, rule, 0)),
-        (jump, native.PlacerReplicas(jump, rule)),
+        (ring, native.Chooser(ring, rule, 0)),
+        (jump, native.Chooser(jump, rule, 0)),
     ):
-        found = made.names(table, "key") + made.handoffs(table, "key", count)
+        found = made.names("key") + made.handoffs("key", count)
         assert found == table.walk_names("key", count)
 
 
@@ -300,62 +301,52 @@ def test_a_rule_of_too_few_nodes_is_short(implementation: Implementation, groups
         rule.without(frozenset({2}))
     nobody = rule.without(frozenset(range(len(groups))))
     with pytest.raises(ValueError, match="does not match this table"):
-        implementation.replicas.RingReplicas(ring_of(implementation, [3, 3]), nobody, 0)
+        implementation.replicas.Chooser(ring_of(implementation, [3, 3]), nobody, 0)
 
 
 def test_a_rule_of_other_nodes_is_refused(implementation: Implementation) -> None:
     rule = implementation.replicas.Rule([0, 0], [0, 0], [0, 1], [2], 1)
     column = implementation.keys.Column(["a"])
     table = ring_of(implementation, [3, 3])
-    replicas = implementation.replicas.RingReplicas(table, rule, 2**20)
+    replicas = implementation.replicas.Chooser(table, rule, 2**20)
     with pytest.raises(ValueError, match="does not match this table"):
-        implementation.replicas.RingReplicas(ring_of(implementation, [3, 3, 3]), rule, 2**20)
-    with pytest.raises(ValueError, match="does not match this table"):
-        replicas.walk(ring_of(implementation, [3, 3, 3]), "a")
+        implementation.replicas.Chooser(ring_of(implementation, [3, 3, 3]), rule, 2**20)
     # A node that the rule counts on has no point.
-    unfit = implementation.replicas.RingReplicas(ring_of(implementation, [3, 3]), rule, 2**20)
-    half = ring_of(implementation, [3, 0])
-    unfit = implementation.replicas.RingReplicas(half, rule, 2**20)
+    three = implementation.replicas.Rule([0, 0, NONE], [0, 0, 0], [0, 1, 0], [2], 1)
+    unfit = implementation.replicas.Chooser(ring_of(implementation, [3, 0, 3]), three, 2**20)
     with pytest.raises(ValueError, match="does not match this table"):
-        unfit.walk(half, "a")
+        unfit.walk("a")
     with pytest.raises(ValueError, match="does not match this table"):
-        unfit.rows(half)
+        unfit.rows()
     with pytest.raises(ValueError, match="does not match this table"):
-        unfit.handoffs(half, "a", 1)
+        unfit.handoffs("a", 1)
     with pytest.raises(ValueError, match="negative"):
-        replicas.handoffs(table, "a", -1)
+        replicas.handoffs("a", -1)
     with pytest.raises(ValueError, match="does not match this table"):
-        unfit.lookup(half, column, np.empty((1, 2), np.uint32), 0, 1)
+        unfit.lookup(column, np.empty((1, 2), np.uint32), 0, 1)
     placer = implementation.placer.Placer(implementation.jump.State(0, 0, 0, 3), named(3))
     with pytest.raises(ValueError, match="does not match this table"):
-        implementation.replicas.PlacerReplicas(placer, rule)
+        implementation.replicas.Chooser(placer, rule, 0)
     with pytest.raises(ValueError, match="does not match this table"):
-        implementation.replicas.PlacerReplicas(implementation.placer.Placer(None, named(2)), rule)
+        implementation.replicas.Chooser(implementation.placer.Placer(None, named(2)), rule, 0)
     for lo, hi in [(0, 2), (1, 0), (-1, 1)]:
         with pytest.raises(ValueError, match="range"):
-            replicas.lookup(table, column, np.empty((3, 2), np.uint32), lo, hi)
+            replicas.lookup(column, np.empty((3, 2), np.uint32), lo, hi)
     with pytest.raises(ValueError, match="columns"):
-        replicas.lookup(table, column, np.empty((1, 3), np.uint32), 0, 1)
+        replicas.lookup(column, np.empty((1, 3), np.uint32), 0, 1)
 
 
-def test_what_is_native_keeps_to_its_table() -> None:
-    rule = native.Rule([0, 0], [0, 0], [0, 1], [2], 1)
-    table, other = (
-        ring_of(IMPLEMENTATIONS["native"], [3, 3]),
-        ring_of(IMPLEMENTATIONS["native"], [3, 3]),
-    )
-    replicas = native.RingReplicas(table, rule, 2**20)
+def test_a_chooser_keeps_to_its_table(implementation: Implementation) -> None:
+    rule = implementation.replicas.Rule([0, 0], [0, 0], [0, 1], [2], 1)
+    table, other = ring_of(implementation, [3, 3]), ring_of(implementation, [3, 3])
+    chooser = implementation.replicas.Chooser(table, rule, 2**20)
     with pytest.raises(ValueError, match="another table"):
-        replicas.walk(other, "a")
-    for made, arguments in [
-        (rule, ([0], [0], [0], [1], 0)),
-        (replicas, (table, rule, 0)),
-        (
-            native.PlacerReplicas(
-                native_placer.Placer(native_jump.State(0, 0, 0, 2), named(2)), rule
-            ),
-            (table, rule),
-        ),
-    ]:
-        with pytest.raises(TypeError, match="already initialised"):
-            made.__init__(*arguments)
+        chooser.without(other)
+    names = table.walk_names("a", 2)
+    del table
+    assert chooser.names("a") == names
+
+
+def test_a_rule_is_made_once() -> None:
+    with pytest.raises(TypeError, match="already initialised"):
+        native.Rule([0], [0], [0], [1], 0).__init__([0], [0], [0], [1], 0)

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 from support.inverse import around, undo
 from support.placers import Named
+from support.rings import ring_table
 
 from ringleader._native import keys, ring
 from ringleader._reference import ring as reference
@@ -44,12 +45,12 @@ def test_given_tokens_are_sorted_and_found(simd, is_mirrored, node_count, points
     tokens = rng.integers(0, 2**64, counts.sum(), np.uint64) & np.uint64(SPREADS[spread])
     if is_mirrored:
         tokens = ~tokens
-    table = ring.Table(0, 0, 0, nodes_of(node_count), counts, tokens)
+    table = ring_table(ring, 0, 0, 0, nodes_of(node_count), counts, tokens)
 
     order = np.argsort(tokens, kind="stable")
     ascending, owners = tokens[order], np.repeat(np.arange(node_count), counts)[order]
-    assert np.array_equal(table.tokens(), ascending)
-    assert np.array_equal(table.owners(), owners)
+    assert np.array_equal(table.state.tokens(), ascending)
+    assert np.array_equal(table.state.owners(), owners)
     hashes = np.concatenate([around(tokens[:2000]), rng.integers(0, 2**64, 2000, np.uint64)])
     found = np.empty(len(hashes), np.uint32)
     table.lookup(keys.Column(undo(hashes)), found, 0, len(hashes))
@@ -61,6 +62,6 @@ def test_hashed_tokens_are_those_of_the_reference(simd, seed):
     """The counts end within a vector, and within the run of tokens that are hashed together."""
     counts = [0, 1, 3, 4, 5, 255, 256, 257, 515, 0]
     arguments = 0, seed, 0, nodes_of(len(counts)), counts
-    table, expected = ring.Table(*arguments), reference.Table(*arguments)
-    assert np.array_equal(table.tokens(), expected.tokens())
-    assert np.array_equal(table.owners(), expected.owners())
+    table, expected = ring_table(ring, *arguments), ring_table(reference, *arguments)
+    assert np.array_equal(table.state.tokens(), expected.state.tokens())
+    assert np.array_equal(table.state.owners(), expected.state.owners())

@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 from support.inverse import around, undo
 from support.placers import Named
+from support.rings import changing_ring, ring_table
 
 from ringleader import hashing
 from ringleader._native import keys, ring
@@ -26,19 +27,21 @@ def owners(table, column) -> np.ndarray:
 
 
 def successors(table, hashes: np.ndarray) -> np.ndarray:
-    return table.owners()[np.searchsorted(table.tokens(), hashes) % table.point_count]
+    return table.state.owners()[
+        np.searchsorted(table.state.tokens(), hashes) % table.state.point_count
+    ]
 
 
 def makes_cells(table) -> bool:
     """Look up enough keys, and return whether the table has grown."""
     before = table.nbytes
-    owners(table, np.arange(4 * table.point_count + 64))
+    owners(table, np.arange(4 * table.state.point_count + 64))
     return table.nbytes > before
 
 
 def check_borders(table, seed: int = 0) -> None:
     """Ask for the tokens, the borders of their cells, and the neighbours of both."""
-    tokens = table.tokens()[:: 1 + table.point_count // 300]
+    tokens = table.state.tokens()[:: 1 + table.state.point_count // 300]
     borders = [tokens >> np.uint64(shift) << np.uint64(shift) for shift in range(46, 59)]
     chance = np.random.default_rng(seed % 99).integers(0, 2**64, 3001, np.uint64)
     hashes = np.concatenate([around(np.concatenate([tokens, *borders])), chance])
@@ -48,7 +51,7 @@ def check_borders(table, seed: int = 0) -> None:
 @pytest.mark.parametrize(("node_count", "points"), [(1, 1), (3, 160), (100, 160), (255, 128)])
 @pytest.mark.parametrize("seed", [0, 2**64 - 5])
 def test_integers(simd, seed, node_count, points):
-    table = ring.Table(XXH3, seed, 0, nodes_of(node_count), [points] * node_count)
+    table = ring_table(ring, XXH3, seed, 0, nodes_of(node_count), [points] * node_count)
     assert makes_cells(table)
     check_borders(table, seed)
 
@@ -58,7 +61,7 @@ def test_integers(simd, seed, node_count, points):
 def test_crowded_and_equal_tokens(simd, flipped, kept):
     tokens = np.random.default_rng(1).integers(0, 2**64, 300, np.uint64)
     tokens = tokens & np.uint64(kept) ^ np.uint64(flipped)
-    table = ring.Table(XXH3, 0, 0, nodes_of(4), [100, 0, 100, 100], tokens)
+    table = ring_table(ring, XXH3, 0, 0, nodes_of(4), [100, 0, 100, 100], tokens)
     assert makes_cells(table)
     check_borders(table)
 
@@ -67,22 +70,22 @@ def test_crowded_and_equal_tokens(simd, flipped, kept):
 @pytest.mark.parametrize("size", [64, 511, 512, 513, 1025, 2500])
 def test_columns_give_the_same_owners_with_and_without_cells(simd, kind, size):
     for column in np.arange(size, dtype=np.int32), [f"user:{at}" for at in range(size)]:
-        table = ring.Table(kind, 7, 0, nodes_of(10), [160] * 10)
+        table = ring_table(ring, kind, 7, 0, nodes_of(10), [160] * 10)
         without = owners(table, column)
         assert makes_cells(table)
         assert np.array_equal(owners(table, column), without)
 
 
 def test_a_changed_ring_gets_new_cells_with_its_new_positions(simd):
-    base = ring.RingBase()
-    base._build(XXH3, 0, 0, nodes_of(20), [50] * 20)
+    base = changing_ring(ring)
+    base.build(XXH3, 0, 0, nodes_of(20), [50] * 20)
     first = base.table
     assert makes_cells(first)
     for change in (
-        lambda: base._add(0, Named("a"), 50),
-        lambda: base._drop(5),
-        lambda: base._set(3, base.table.nodes[3], 0),
-        lambda: base._add(1, Named("b"), 70),
+        lambda: base.add(0, Named("a"), 50),
+        lambda: base.drop(5),
+        lambda: base.set(3, base.table.nodes[3], 0),
+        lambda: base.add(1, Named("b"), 70),
     ):
         change()
         assert makes_cells(base.table)
@@ -92,13 +95,13 @@ def test_a_changed_ring_gets_new_cells_with_its_new_positions(simd):
 
 @pytest.mark.parametrize(("node_count", "points"), [(256, 1), (2, 16_385)])
 def test_a_larger_ring_has_no_cells(node_count, points):
-    table = ring.Table(XXH3, 0, 0, nodes_of(node_count), [points] * node_count)
+    table = ring_table(ring, XXH3, 0, 0, nodes_of(node_count), [points] * node_count)
     assert not makes_cells(table)
     check_borders(table)
 
 
 def test_cells_are_made_only_after_enough_keys_in_long_calls():
-    table = ring.Table(XXH3, 0, 0, nodes_of(10), [100] * 10)
+    table = ring_table(ring, XXH3, 0, 0, nodes_of(10), [100] * 10)
     before = table.nbytes
     for size in [63] * 100 + [1000] * 3:
         owners(table, np.arange(size))
@@ -112,6 +115,6 @@ def test_threads_may_make_the_cells_at_once():
     hashes = hashing.xxh3_64_column(words)
     with ThreadPoolExecutor(4) as pool:
         for node_count in range(1, 20):
-            table = ring.Table(XXH3, 0, 0, nodes_of(node_count), [160] * node_count)
+            table = ring_table(ring, XXH3, 0, 0, nodes_of(node_count), [160] * node_count)
             for found in pool.map(owners, [table] * 4, [words] * 4):
                 assert np.array_equal(found, successors(table, hashes))

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 from support.placers import KEYS, XXH3, owners, replicas, words
+from support.rings import ring_table
 
 from ringleader import Node
 
@@ -20,7 +21,7 @@ def table_of(package: str, kind: str) -> Any:
         return import_module(f"ringleader.{package}.{name}")
 
     if kind == "ring":
-        return kernel("ring").Table(XXH3, 0, 0, NODES, COUNTS)
+        return ring_table(kernel("ring"), XXH3, 0, 0, NODES, COUNTS)
     names, counts = tuple(node.name for node in NODES), np.array(COUNTS, np.uint32)
     if kind == "jump":
         return kernel("placer").Placer(kernel("jump").State(XXH3, 0, 0, 70), NODES)
@@ -39,7 +40,7 @@ def test_implementations(kind: str, excluded: Any) -> None:
         table = placer.Placer(state, NODES)
         many = words(20 if kind == "jump" and len(excluded) > 3 else 300)
         answers = owners(package, table, many), replicas(package, table, KEYS[:20], 2)
-        found.append((state.live_count, state.met_max, *answers))
+        found.append((state.live_count, table.live_flags(), *answers))
     assert found[0] == found[1]
 
 
@@ -50,4 +51,4 @@ def test_a_position_outside_the_table_is_refused(package: str, position: int) ->
     with pytest.raises(ValueError, match="no position"):
         import_module(f"ringleader.{package}.skipping").State(table, frozenset([position]), False)
     with pytest.raises(IndexError, match="no position"):
-        table.without([position])
+        table.state.without([position])

@@ -7,6 +7,7 @@ from typing import Any
 import numpy as np
 import pytest
 from support.locators import SIGNED, TEXTS, UNSIGNED
+from support.rings import ring_table
 
 from ringleader._native import keys as native_keys
 from ringleader._native import ring as native_ring
@@ -27,8 +28,8 @@ TWINS = [(native, native_ring, native_keys), (reference, reference_ring, referen
 def test_implementations_place_alike(simd: str, int_keys: str | None) -> None:
     found = []
     for snapshots, rings, keys in TWINS:
-        table = rings.Table(0, 9, 0, NODES, [0, *[4] * 19])
-        snapshot = snapshots.SnapshotBase(table, NAMES, int_keys)
+        table = ring_table(rings, 0, 9, 0, NODES, [0, *[4] * 19])
+        snapshot = snapshots.SnapshotBase(table.state, NAMES, int_keys)
         owners, rows = np.zeros(len(KEYS), np.uint32), np.zeros((len(SIGNED), 19), np.uint32)
         snapshot._lookup(keys.Column(KEYS), owners, 2, len(KEYS))
         snapshot._lookup_replicas(keys.Column(np.array(SIGNED)), rows, 3, len(SIGNED) - 1)
@@ -40,11 +41,11 @@ def test_implementations_place_alike(simd: str, int_keys: str | None) -> None:
 @pytest.mark.parametrize(("snapshots", "rings", "keys"), TWINS, ids=["native", "reference"])
 def test_implementations_refuse_alike(snapshots: Any, rings: Any, keys: Any) -> None:
     with pytest.raises(EmptyRingError):
-        snapshots.SnapshotBase(rings.Table(0, 0, 0, (), []), ())
-    table = rings.Table(0, 0, 0, NODES, [1] * 20)
+        snapshots.SnapshotBase(ring_table(rings, 0, 0, 0, (), []).state, ())
+    table = ring_table(rings, 0, 0, 0, NODES, [1] * 20)
     with pytest.raises(ValueError, match="more than 19 nodes"):
-        snapshots.SnapshotBase(table, NAMES[1:])
-    snapshot, column = snapshots.SnapshotBase(table, NAMES), keys.Column(["a", "b", None])
+        snapshots.SnapshotBase(table.state, NAMES[1:])
+    snapshot, column = snapshots.SnapshotBase(table.state, NAMES), keys.Column(["a", "b", None])
     for size, lo, hi in ((3, -1, 2), (3, 2, 1), (9, 0, 4), (1, 0, 2)):
         with pytest.raises(ValueError, match="outside the column"):
             snapshot._lookup(column, np.empty(size, np.uint32), lo, hi)

@@ -216,3 +216,18 @@ def test_shuffle_shards_do_not_read_an_exclusion_again() -> None:
         owner = shards.get_node(key % 5, key, exclude=NAMES[:3])
         assert shards.get_node(key % 5, key, exclude=down) == owner
         assert loads.acquire(key, tenant=key % 5, exclude=down) == owner
+
+
+@pytest.mark.parametrize("excluded_count", [2, 12])
+@pytest.mark.parametrize("c", [Fraction(9, 8), 1.0123456789])
+def test_the_bounds_among_the_other_nodes_are_exact(c: Any, excluded_count: int) -> None:
+    """Weights with many digits give shares whose products need more than 128 bits."""
+    rng = random.Random(excluded_count)
+    ring = HashRing({f"n{at}": 1 + rng.random() for at in range(20)}, vnodes=4)
+    ours, in_python = BoundedLoads(ring, c), BoundedLoads(ring, c)
+    for key in range(STEPS):
+        down = rng.sample(ring.names, excluded_count) * 2 if key % 4 else []
+        assert ours.acquire(key % 7, exclude=down) == in_python._acquire_slowly(
+            key % 7, down, None, None
+        )
+    assert ours.diverted == in_python.diverted > 0

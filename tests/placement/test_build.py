@@ -7,6 +7,7 @@ from collections.abc import Callable
 import numpy as np
 import pytest
 from numpy.typing import NDArray
+from support.rings import ring_table
 
 from ringleader import Node, kernels
 from ringleader._reference import ring as reference
@@ -41,10 +42,10 @@ def arguments(spread: str, count: int) -> tuple[tuple[Node, ...], list[int], Tok
 @pytest.mark.parametrize("spread", SPREADS)
 def test_any_tokens_give_the_table_of_the_reference(spread: str, count: int) -> None:
     nodes, counts, tokens = arguments(spread, count)
-    table = kernels.ring.Table(0, 0, 0, nodes, counts, tokens)
-    expected = reference.Table(0, 0, 0, nodes, counts, tokens)
-    assert np.array_equal(table.tokens(), expected.tokens())
-    assert np.array_equal(table.owners(), expected.owners())
+    table = ring_table(kernels.ring, 0, 0, 0, nodes, counts, tokens)
+    expected = ring_table(reference, 0, 0, 0, nodes, counts, tokens)
+    assert np.array_equal(table.state.tokens(), expected.state.tokens())
+    assert np.array_equal(table.state.owners(), expected.state.owners())
     keys = range(300)
     assert [table.walk_names(key, 1) for key in keys] == [
         expected.walk_names(key, 1) for key in keys
@@ -57,7 +58,7 @@ def test_any_tokens_give_the_table_of_the_reference(spread: str, count: int) -> 
 def test_a_large_table_is_sorted(spread: str, count: int) -> None:
     """The first has the most partitions. An insertion sort would need minutes for the second."""
     nodes, counts, tokens = arguments(spread, count)
-    table = kernels.ring.Table(0, 0, 0, nodes, counts, tokens)
+    table = ring_table(kernels.ring, 0, 0, 0, nodes, counts, tokens)
     order = np.argsort(tokens, kind="stable")
-    assert np.array_equal(table.tokens(), tokens[order])
-    assert np.array_equal(table.owners(), np.repeat(range(len(nodes)), counts)[order])
+    assert np.array_equal(table.state.tokens(), tokens[order])
+    assert np.array_equal(table.state.owners(), np.repeat(range(len(nodes)), counts)[order])

@@ -7,6 +7,7 @@ import pickle
 import random
 import sys
 import threading
+from collections import Counter, OrderedDict
 from typing import Any
 
 import numpy as np
@@ -24,6 +25,14 @@ POLICY = Replicas(3, spread="zone")
 #: These have no locator without a node that depends on the nodes alone, so they skip it.
 SKIPPING = ("HashRing balanced", "RedisSlots", "JumpHash", "Partitions")
 forms = pytest.mark.parametrize("form", [set, Exclusion])
+
+
+def keys_of(names: Any) -> Any:
+    return dict.fromkeys(names).keys()
+
+
+#: The collections that the kernels recognize.
+FORMS = [set, frozenset, list, tuple, Exclusion, dict.fromkeys, keys_of]
 
 
 def answers(locator: Any, **options: Any) -> list[Any]:
@@ -353,9 +362,9 @@ def test_equal_sets_earn_one_prepared_table_together() -> None:
     forms = [set, frozenset, list, tuple, Exclusion] * 2
     for form in forms[: len(NODES) + 1]:
         assert prepared(ring) == []
-        ring.get_nodes("key", POLICY, exclude=form(DOWN))
+        ring.lookup(np.arange(1), exclude=form(DOWN))
     ((_, table),) = ring.table.prepared[0]
-    assert table.point_count == 20 * (len(NODES) - len(DOWN))
+    assert table.state.point_count == 20 * (len(NODES) - len(DOWN))
     for form in forms:
         ring.get_nodes("key", POLICY, exclude=form(DOWN))
         assert [each for _, each in ring.table.prepared[0]] == [table]
@@ -463,7 +472,7 @@ def test_an_exclusion_keeps_its_table_while_others_come_and_go() -> None:
 
 
 @pytest.mark.skipif(kernels.PURE, reason="the references are Python")
-@pytest.mark.parametrize("form", [set, frozenset, list, tuple, Exclusion])
+@pytest.mark.parametrize("form", FORMS)
 def test_lookups_stay_in_the_kernels_while_a_datacenter_is_down(form: Any) -> None:
     ring, policy = HashRing(NODES), Replicas({"eu": 2, "us": 1}, "even-zone")
     down = form([node.name for node in NODES if node.dc == "us"])
@@ -479,6 +488,7 @@ def test_lookups_stay_in_the_kernels_while_a_datacenter_is_down(form: Any) -> No
     for _ in range(20):
         work()
     assert lines_run(work) == 8  # the call, its six lines, and the return
+    assert prepared(ring) == []
     with pytest.raises(errors.PolicyError, match="excluded"):
         ring.get_nodes("key", policy, exclude=down)
 
@@ -499,6 +509,145 @@ def test_all_handoffs_of_a_lopsided_fleet(spread: str) -> None:
 def test_a_large_ring_gives_its_old_table_back() -> None:
     ring = HashRing(map(str, range(2**16 + 1)), vnodes=1)
     ring.get_nodes("key", 2, exclude=["7"])
-    old, alone = ring.table, HashRing(NODES).table
+    old, alone = ring.table.state, HashRing(NODES).table.state
     ring.add_node("new")
     assert sys.getrefcount(old) == sys.getrefcount(alone)
+
+
+# --- single keys on the same ring ---------------------------------------------------------------
+
+
+@pytest.mark.ci
+@pytest.mark.daily("0")
+@pytest.mark.parametrize("seed", range(6))
+def test_single_keys_get_the_answers_of_a_smaller_ring_without_building_it(seed: int) -> None:
+    rng = random.Random(seed)
+    nodes = [Node(f"n{at}", int(at != 2), "uvw"[at % 3], rng.choice("abc")) for at in range(70)]
+    ring = HashRing(nodes[5:], vnodes=4)
+    for node in nodes[:5]:  # then the points hold ids that are not positions
+        ring.add_node(node)
+    counts = [1, 3, 20, Replicas({"u": 2, "v": 2, "w": 1}, "even-zone"), Replicas(4, "dc")]
+    for policy in counts[3:] if seed % 2 == 0 else ():  # these get successors
+        ring.lookup_replicas(np.arange(ring.point_count), policy)
+    names, of_w = ring.names, [node.name for node in nodes if node.dc == "w"]
+    for down in (rng.sample(names, 1), rng.sample(names, 8), of_w, of_w[1:], rng.sample(names, 55)):
+        smaller = HashRing([node for node in nodes if node.name not in down], vnodes=4)
+        for key in KEYS[:80]:
+            exclude = rng.choice(FORMS)(down)
+            assert ring.get_node(key, exclude=exclude) == smaller[key]
+            assert ring.group_keys([key, 7], exclude=exclude) == smaller.group_keys([key, 7])
+            for n in counts:
+                wanted = smaller.get_nodes(key, n, allow_fewer=True)
+                assert ring.get_nodes(key, n, exclude=exclude, allow_fewer=True) == wanted
+    assert prepared(ring) == []
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the references are Python")
+@pytest.mark.parametrize("form", [set, frozenset, list, tuple, dict.fromkeys, keys_of])
+def test_a_retry_stays_in_the_kernels(form: Any) -> None:
+    ring = HashRing(NODES)
+    loads, tried = placement.BoundedLoads(ring), form([ring["key"]])
+    loads.release(loads.acquire("other"))
+    ring.get_node(0, exclude=[])
+
+    def work() -> None:
+        ring.get_node("key", exclude=tried)
+        ring.get_nodes("key", 3, exclude=tried)
+        loads.acquire("key", exclude=tried)
+
+    assert lines_run(work) == 5  # the call, its three lines, and the return
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the references are Python")
+@pytest.mark.parametrize("form", FORMS)
+def test_acquire_reads_the_names_of_a_datacenter_once(form: Any) -> None:
+    loads = placement.BoundedLoads(HashRing(map(str, range(60)), vnodes=4))
+    down = form([*map(str, range(20))])
+    assert loads.acquire("first", exclude=down) not in down
+    assert lines_run(lambda: loads.acquire("second", exclude=down)) == 3
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the references are Python")
+@of_kinds(KINDS)
+def test_every_locator_finds_a_name_in_the_kernels(kind: Kind) -> None:
+    locator = kind.make(NODES)
+    for _ in range(3):
+        assert locator.node(NAMES[1]).name == NAMES[1]
+    assert lines_run(lambda: (NAMES[0] in locator, "no" in locator, locator.node(NAMES[0]))) == 3
+
+
+# --- memory -------------------------------------------------------------------------------------
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the references keep neither successors nor a spare")
+def test_past_failures_leave_no_tables_behind() -> None:
+    ring = HashRing(NODES, vnodes=40)
+    ring.lookup_replicas(np.arange(ring.point_count), POLICY)
+    at_start = ring.nbytes
+    for name in NAMES:
+        for key in KEYS:
+            ring.get_nodes(key, POLICY, exclude={name})
+    assert at_start < ring.nbytes < at_start + 200
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the references keep neither successors nor a spare")
+def test_nbytes_counts_prepared_tables_and_the_spare_until_they_go() -> None:
+    ring, down = HashRing(NODES), Exclusion(NAMES[:1])
+    alone = ring.nbytes
+    ring.snapshot(exclude=down)
+    assert 1.5 * alone < ring.nbytes <= 2 * alone
+    ring.table.prepared[0] = ()  # the exclusion still keeps its table
+    assert ring.nbytes > 1.5 * alone
+    (table,) = placement.exclusion.derived_tables(ring.table)
+    held = sys.getrefcount(table)
+    ring.update_node(NAMES[0], zone="other")
+    assert sys.getrefcount(table) == held - 1
+    assert ring.nbytes == ring.table.nbytes + ring.table.state.spare_bytes
+    ring.add_node("new")
+    assert ring.nbytes >= 2 * alone or not getattr(sys, "_is_gil_enabled", lambda: True)()
+
+
+# --- a collection that changes meanwhile --------------------------------------------------------
+
+
+class Names(set[str]):
+    pass
+
+
+@pytest.mark.ci
+@pytest.mark.daily("set", "dict")
+@pytest.mark.parametrize("form", [set, Names, dict, "keys", Counter, OrderedDict])
+def test_a_health_check_may_change_the_collection_meanwhile(form: Any) -> None:
+    names = [f"gpu-{number}" for number in range(60)]
+    ring, jump, done = HashRing(names, vnodes=4), placement.JumpHash(names), threading.Event()
+    shards = placement.ShuffleShards(ring, size=40)
+    loads = [placement.BoundedLoads(it) for it in (ring, jump, shards)]
+    down = (dict if form == "keys" else form)(dict.fromkeys(names[:30], 1))
+    exclude = down.keys() if form == "keys" else down
+
+    def check_health() -> None:
+        while not done.is_set():
+            down.update({names[50]: 1})
+            (down.remove if isinstance(down, set) else down.pop)(names[50])
+
+    interval, thread = sys.getswitchinterval(), threading.Thread(target=check_health)
+    sys.setswitchinterval(1e-5)
+    thread.start()
+    try:
+        for key in KEYS[:60]:
+            found = {
+                *ring.get_nodes(key, POLICY, exclude=exclude),
+                *ring.group_keys([key], exclude=exclude),
+                jump.get_node(key, exclude=exclude),
+                shards.get_node("acme", key, exclude=exclude),
+                shards.names[shards.lookup(["acme"], [key], exclude=exclude)[0]],
+                loads[0].acquire(key, exclude=exclude),
+                loads[1].acquire(key, exclude=exclude),
+                loads[2].acquire(key, exclude=exclude, tenant="acme"),
+            }
+            assert found.isdisjoint(names[:30])
+            assert Exclusion(exclude) >= set(names[:30])
+    finally:
+        done.set()
+        thread.join()
+        sys.setswitchinterval(interval)

@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from support.rings import ring_table
 
 from ringleader import HashRing, Node
 from ringleader._reference import keys as reference_keys
@@ -45,8 +46,8 @@ def test_golden_ring(vector: dict[str, Any]) -> None:
 def test_golden_ring_by_the_reference(vector: dict[str, Any]) -> None:
     nodes = tuple(Node(name, vector["weights"][name]) for name in sorted(vector["weights"]))
     counts = [points_of(node, vector["vnodes"]) for node in nodes]
-    table = reference.Table(HASHES[vector["hash"]], vector["seed"], 0, nodes, counts)
-    assert table.point_count == vector["point_count"]
+    table = ring_table(reference, HASHES[vector["hash"]], vector["seed"], 0, nodes, counts)
+    assert table.state.point_count == vector["point_count"]
     keys = [ast.literal_eval(key) for key in vector["owners"]]
     out = np.empty(len(keys), dtype=np.uint32)
     table.lookup(reference_keys.Column(keys), out, 0, len(keys))

@@ -6,18 +6,20 @@ from numpy.typing import NDArray
 from typing_extensions import disjoint_base
 
 from ringleader._native.keys import Column
-from ringleader._native.ring import Table
+from ringleader._native.placer import Placer
 from ringleader.keys import Key
+
+EXCLUSIONS_CACHED_MAX: int
 
 def simd_supported() -> int: ...
 def simd() -> int: ...
 def simd_force(level: int) -> None: ...
-def hash_keys(table: Table, column: Column, out: NDArray[np.uint64], lo: int, hi: int) -> None: ...
+def hash_keys(table: Placer, column: Column, out: NDArray[np.uint64], lo: int, hi: int) -> None: ...
 def surplus(
     hashes: NDArray[np.uint64], owners: NDArray[np.uint32], room: NDArray[np.uint64]
 ) -> NDArray[np.uint64]: ...
 def assign(
-    table: Table,
+    table: Placer,
     hashes: NDArray[np.uint64],
     room: NDArray[np.uint64],
     out: NDArray[np.uint32],
@@ -32,7 +34,7 @@ class LoadsBase:
         self,
         before: object,
         source: object,
-        table: Table | None,
+        table: Placer | None,
         names: tuple[str, ...],
         present: int,
         mapping: Sequence[int],

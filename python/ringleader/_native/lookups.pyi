@@ -3,6 +3,7 @@ from types import ModuleType
 from typing import Any, Self, TypeVar, final
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])
+EXCLUSIONS_FEW_KEYS: int
 ITERATOR_CHUNK_KEYS: int
 KERNEL_RUN_KEYS: int
 

@@ -1,17 +1,23 @@
 from collections.abc import Sequence
-from typing import Any
+from typing import Protocol, type_check_only
 
 import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import disjoint_base
 
 from ringleader._native.keys import Column
-from ringleader.keys import Key
+from ringleader._native.placer import State
+from ringleader.keys import Kernel, Key
 
 C_API: object
 ADDRESSES: dict[str, int]
 SURROGATE: int
 NO_MEMORY: int
+
+@type_check_only
+class Watcher(Protocol):
+    def __call__(self, key: Key) -> Key: ...
+    def around(self, kernel: Kernel) -> Kernel: ...
 
 def simd() -> int: ...
 def simd_force(level: int) -> None: ...
@@ -19,16 +25,20 @@ def simd_force(level: int) -> None: ...
 @disjoint_base
 class SnapshotBase:
     def __init__(
-        self, table: Any, names: Sequence[str], int_keys: str | None = None, watcher: Any = None
+        self,
+        state: State,
+        names: Sequence[str],
+        int_keys: str | None = None,
+        watcher: Watcher | None = None,
     ) -> None: ...
     @property
-    def _table(self) -> Any: ...
+    def _state(self) -> State: ...
     @property
     def _names(self) -> Sequence[str]: ...
     @property
     def _int_keys(self) -> str | None: ...
     @property
-    def _watcher(self) -> Any: ...
+    def _watcher(self) -> Watcher | None: ...
     @property
     def _address(self) -> int: ...
     def __len__(self) -> int: ...

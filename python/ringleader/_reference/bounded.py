@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from ringleader import forks
 from ringleader._reference.keys import Column, key_bytes
-from ringleader._reference.ring import Table
+from ringleader._reference.placer import Placer
 from ringleader._reference.scalar import simd, simd_force, simd_supported
 from ringleader.errors import MisuseError, NodeNotFound, NodesFull, NodeTypeError
 
@@ -36,12 +36,12 @@ def rank(value: int) -> int:
     return value ^ value >> 31
 
 
-def hash_keys(table: Table, column: Column, out: NDArray[np.uint64], lo: int, hi: int) -> None:
+def hash_keys(table: Placer, column: Column, out: NDArray[np.uint64], lo: int, hi: int) -> None:
     table.check_wanted(1)
     if not 0 <= lo <= hi <= len(column) or hi > len(out):
         raise ValueError("the range lies outside the column or out")
     for i, data in enumerate(column.tolist(lo, hi), start=lo):
-        out[i] = table._hash(data)
+        out[i] = table.state.hash(data)
 
 
 def surplus(
@@ -63,7 +63,7 @@ def surplus(
 
 
 def assign(
-    table: Table,
+    table: Placer,
     hashes: NDArray[np.uint64],
     room: NDArray[np.uint64],
     out: NDArray[np.uint32],
@@ -74,14 +74,14 @@ def assign(
     left = np.minimum(room, np.uint64(len(hashes)))
     if int(left.sum()) < len(hashes):
         raise ValueError(f"room for {left.sum()} of {len(hashes)} keys")
-    points = len(table._owners)
-    starts = [bisect_left(table._tokens, int(value)) for value in hashes]
+    points = len(table.state._owners)
+    starts = [bisect_left(table.state._tokens, int(value)) for value in hashes]
     for i, start in enumerate(starts):
-        out[i] = table._owners[start % points]
+        out[i] = table.state._owners[start % points]
     diverted = surplus(hashes, out, left)
     for i in diverted.tolist():
         for step in range(points):
-            position = table._owners[(starts[i] + step) % points]
+            position = table.state._owners[(starts[i] + step) % points]
             if left[position]:
                 left[position] -= np.uint64(1)
                 out[i] = position
@@ -99,7 +99,7 @@ class LoadsBase:
         self._has_table = has_table
         self._int_key = getattr(locator, "_int_key", None)
         self._lock = forks.Lock()
-        self._table: Table | None = None
+        self._table: Placer | None = None
         self._source_bound: object = None
         self._names: tuple[str, ...] = ()
         self._slots: dict[str, int] = {}
@@ -196,9 +196,11 @@ class LoadsBase:
                 table = self._table
                 if table is None:  # the ring has lost its last node
                     break
-                start = bisect_left(table._tokens, table._hash(data)) % len(table._owners)
-                slot = self._find(table._owners, start)
-                self._add(slot, slot != table._owners[start])
+                start = bisect_left(table.state._tokens, table.state.hash(data)) % len(
+                    table.state._owners
+                )
+                slot = self._find(table.state._owners, start)
+                self._add(slot, slot != table.state._owners[start])
                 return self._names[slot]
         return self._acquire_slowly(key, None, None, None)
 

@@ -11,11 +11,11 @@ from collections import Counter
 from collections.abc import Sequence
 from itertools import accumulate, pairwise
 from mmap import mmap
-from types import SimpleNamespace
 from typing import NamedTuple
 
 from ringleader._reference import hashing
-from ringleader._reference.ring import Table, hash_function
+from ringleader._reference.placer import Placer
+from ringleader._reference.ring import State, hash_function
 from ringleader.errors import FormatError, LimitError, VersionError
 
 HEADER = struct.Struct("<4sHHIIQIIHBBB11sQQ")
@@ -99,9 +99,10 @@ def checksum(data: bytes | bytearray, header: Header) -> int:
     return hashing.crc32c(bytes(data[12 : header.sections()[4].start]))
 
 
-def encode(table: Table, int_keys: int, bits: tuple[int, int] | None = None) -> bytearray:
+def encode(table: Placer, int_keys: int, bits: tuple[int, int] | None = None) -> bytearray:
     """The file for a table. `bits` are those of starts and slices; tests choose unusual ones."""
-    tokens, owners = table.tokens().tolist(), table.owners().tolist()
+    table.check_wanted(1)
+    tokens, owners = table.state.tokens().tolist(), table.state.owners().tolist()
     names = [name.encode() + b"\0" for name in table.names]
     name_starts = list(accumulate(map(len, names), initial=0))
     if name_starts[-1] >= 2**32:
@@ -111,7 +112,7 @@ def encode(table: Table, int_keys: int, bits: tuple[int, int] | None = None) -> 
         min(max((count - 1).bit_length(), 1), 26),
         min(max((count + count // 7 - 1).bit_length() - 2, 1), 26) if len(names) <= 2**16 else 0,
     )
-    kind, seed, seed_hi = table.settings
+    kind, seed, seed_hi = table.state.settings
     header = Header(
         b"RLMR", 1, 0xFEFF, 0, len(names), 0, count, name_starts[-1], kind, int_keys,
         start_bits, slice_bits, bytes(11), seed, seed_hi,
@@ -127,8 +128,8 @@ def encode(table: Table, int_keys: int, bits: tuple[int, int] | None = None) -> 
     return data
 
 
-def hash_kind(table: Table) -> int:
-    return table.settings[0]
+def hash_kind(table: Placer) -> int:
+    return int(table.state.settings[0])
 
 
 def _checked_header(data: bytes | mmap) -> Header:
@@ -185,7 +186,7 @@ def _checked_names(starts: list[int], text: bytes) -> tuple[str, ...]:
     return decoded
 
 
-def parse(data: bytes | mmap) -> tuple[Table, tuple[str, ...], int]:
+def parse(data: bytes | mmap) -> tuple[State, tuple[str, ...], int]:
     header = _checked_header(data)
     data = data[:]
     if checksum(data, header) != header.checksum:
@@ -213,12 +214,12 @@ def parse(data: bytes | mmap) -> tuple[Table, tuple[str, ...], int]:
         raise FormatError(DAMAGED + "its index does not match its points")
 
     counts = Counter(owners)
-    table = Table(
+    state = State(
         header.hash,
         header.seed,
         header.seed_hi,
-        tuple(SimpleNamespace(name=name) for name in names),
+        names,
         [counts[position] for position in range(len(names))],
         [token for token, _ in sorted(points, key=lambda point: point[1])],
     )
-    return table, names, header.int_keys
+    return state, names, header.int_keys

@@ -1,6 +1,6 @@
-"""Lookups for every algorithm that is not a ring of points.
+"""The table of every locator, and the base class of locators, in plain Python.
 
-A state here has the methods `owners(hash) -> position` and `replicas(hash, wanted) -> positions`,
+A state here has the methods `owner(hash) -> position` and `replicas(hash, wanted) -> positions`,
 the key hash function `hash`, and the `live` positions of its nodes.
 """
 
@@ -13,6 +13,7 @@ from typing import Any, Protocol, final
 import numpy as np
 from numpy.typing import NDArray
 
+from ringleader._reference import ring, skipping
 from ringleader._reference.keys import Column, key_bytes
 from ringleader._reference.lookups import Method
 from ringleader._reference.scalar import simd as simd
@@ -23,6 +24,10 @@ from ringleader.errors import EmptyRingError, SettingTypeError, TooFewNodes, _on
 #: The numbers of csrc/placer.h.
 REHASHES_MAX = 1024
 MASK = (1 << 64) - 1
+#: Programs may ask a ring's table for these members of its state.
+_OF_RING_STATE = (
+    "arcs", "counts", "has_given_tokens", "owners", "point_count", "points_at", "tokens",
+)  # fmt: skip
 
 
 class State(Protocol):
@@ -69,28 +74,38 @@ def rehash_replicas(state: State, value: int, wanted: int) -> list[int]:
 class Placer:
     """Nodes and an algorithm's state over them."""
 
-    def __init__(
-        self, state: Any, nodes: Sequence[Any], names: tuple[str, ...] | None = None
-    ) -> None:
+    def __init__(self, state: Any, nodes: Any, names: tuple[str, ...] | None = None) -> None:
         if names is not None and len(names) != len(nodes):
             raise ValueError(f"{len(names)} names for {len(nodes)} nodes")
         self.state = state
         self.nodes = nodes
-        self.policies: dict[Any, Any] = {}
-        self.recent_policies: list[Any] = [()]
-        self.prepared: list[Any] = [()]
-        self.nodes_by_name: dict[str, Any] = {}
+        self.is_ring = isinstance(state, ring.State)
+        self.is_skipping = isinstance(state, skipping.State)
+        self.is_numbered = not isinstance(nodes, tuple) and nodes.is_numbered
+        self.names: Sequence[str] = (
+            nodes.names if self.is_numbered else tuple(node.name for node in nodes)
+        )
+        self.policies: dict[object, object] = {}
+        self.recent_policies: list[object] = [()]
+        self.token_rows: dict[object, object] = {}
+        self.prepared: list[object] = [()]
+        self.skipping: list[object] = [()]
+        self.exclusions: object = None
+        self.may_skip = False
+        self.nodes_by_name: dict[str, object] = {}
         self.names_asked = 0
         self.live_count = 0 if state is None else len(state.live)
         if state is not None and len(state.live) and state.live[-1] >= len(nodes):
             raise ValueError(f"the state has more than {len(nodes)} nodes")
 
-    @property
-    def names(self) -> Sequence[str]:
-        if isinstance(self.nodes, tuple):
-            return tuple(node.name for node in self.nodes)
-        names: Sequence[str] = self.nodes.names  # type: ignore[attr-defined]
-        return names
+    def __getattr__(self, name: str) -> object:
+        if name in _OF_RING_STATE and self.is_ring:
+            return getattr(self.state, name)
+        raise AttributeError(f"a table has no attribute {name!r}")
+
+    def live_flags(self) -> list[bool]:
+        live = set() if self.state is None else set(self.state.live)
+        return [position in live for position in range(len(self.nodes))]
 
     @property
     def nbytes(self) -> int:
@@ -104,9 +119,10 @@ class Placer:
         if wanted < 1:
             raise TooFewNodes(f"n={wanted} nodes were asked for; ask for at least 1")
         if wanted > self.live_count:
+            whose = "of the ring's " if self.is_ring else ""
             raise TooFewNodes(
-                f"n={wanted} distinct nodes were asked for, but only {self.live_count} nodes "
-                f"{_only_these(self.live_count, self.nodes)}; "
+                f"n={wanted} distinct nodes were asked for, but only {self.live_count} "
+                f"{whose}nodes {_only_these(self.live_count, self.nodes)}; "
                 "ask for fewer, or add nodes"
             )
         return wanted
@@ -114,6 +130,13 @@ class Placer:
     def _check_live(self) -> None:
         if self.live_count:
             return
+        if self.is_ring and self.nodes:
+            raise EmptyRingError(
+                f"none of the ring's {len(self.nodes)} nodes has a positive weight; "
+                "give one a weight with set_weight()"
+            )
+        if self.is_ring:
+            raise EmptyRingError("the ring has no nodes; add one with add_node()")
         if self.nodes:
             raise EmptyRingError(
                 f"none of the {len(self.nodes)} nodes has a positive weight; "
@@ -138,14 +161,18 @@ class Placer:
             out[i] = self.state.replicas(self.state.hash(data), out.shape[1])
 
     def owner(self, key: Any) -> int:
+        if self.is_ring:
+            key = key_bytes(key)  # a ring refuses a bad key before it looks at its nodes
         self._check_live()
         data = key_bytes(key)
         return int(self.state.owner(self.state.hash(data)))
 
     def walk_names(self, key: Any, n: int) -> list[str]:
-        return [self.nodes[position].name for position in self.walk(key, n)]
+        return [self.names[position] for position in self.walk(key, n)]
 
     def walk(self, key: Any, n: int) -> list[int]:
+        if self.is_ring:
+            key = key_bytes(key)
         wanted = self.check_wanted(n)
         data = key_bytes(key)
         return list(self.state.replicas(self.state.hash(data), wanted))
@@ -154,23 +181,26 @@ class Placer:
 class PlacerBase:
     """The base class of locators. A change replaces `_placer` in one assignment."""
 
-    _placer = Placer(None, ())
+    _unbuilt = Placer(None, ())
+    _placer: Placer | None = None
     _int_key: Any = None  # or a function that replaces an int key
-    _nodes_among: Callable[..., list[str]]  # a subclass implements it
+    # A subclass implements these.
+    _nodes_among: Callable[..., list[str]]
+    _node_named: Callable[[str], object]
+    _has_node: Callable[[object], bool]
 
     def _publish(self, placer: Placer) -> None:
         self._placer = placer
 
     @property
     def table(self) -> Placer:
-        return self._placer
+        return self._placer or self._unbuilt
 
     def __getitem__(self, key: Any) -> str:
         if self._int_key is not None:
             key = self._int_key(key)
-        placer = self._placer
-        name: str = placer.nodes[placer.owner(key)].name
-        return name
+        placer = self._placer or self._unbuilt
+        return placer.names[placer.owner(key)]
 
     def get_node(self, key: Any, *, exclude: Any = None) -> str:
         return self[key] if exclude is None else self.get_nodes(key, 1, exclude=exclude)[0]
@@ -183,7 +213,23 @@ class PlacerBase:
         placer = self.table
         if self._int_key is not None:
             key = self._int_key(key)
-        return [placer.nodes[position].name for position in placer.walk(key, n)]
+        return placer.walk_names(key, n)
+
+    def node(self, name: str) -> object:
+        """Return the `Node` that has this name.
+
+        Raises:
+            NodeNotFound: no node has this name.
+        """
+        return self._node_named(name)
+
+    def __contains__(self, name: object) -> bool:
+        return self._has_node(name)
+
+
+def direct_handoffs(general: Method, module: str, qualified_name: str) -> Method:
+    """The reference of the direct path of `handoffs` is the method itself."""
+    return general
 
 
 def direct_bucket(general: Method) -> Method:

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import Any, final
+from typing import final
 
 import numpy as np
 from numpy.typing import NDArray
 
+from ringleader._reference import ring
 from ringleader._reference.keys import Column, key_bytes
+from ringleader._reference.placer import Placer
 from ringleader._reference.scalar import simd as simd
 from ringleader._reference.scalar import simd_force as simd_force
 from ringleader._reference.scalar import simd_supported as simd_supported
@@ -120,94 +122,63 @@ def _checked(rule: Rule, column: Column, out: NDArray[np.uint32], lo: int, hi: i
         raise ValueError(f"out has {out.shape[1]} columns, not {rule.total}")
 
 
-class _Replicas:
-    """The base of the two classes below. Each defines `order(table, data)`."""
+@final
+class Chooser:
+    """A rule on one table, applied in the order in which a key meets the nodes."""
 
-    rule: Rule
     nbytes = 0
 
-    def order(self, table: Any, data: bytes) -> list[int]:
-        raise NotImplementedError
-
-    def _check(self, table: Any) -> None:
-        if len(table.nodes) != len(self.rule.groups) or self.rule.total == 0:
+    def __init__(self, table: Placer, rule: Rule, bytes_max: int) -> None:
+        if len(table.nodes) != len(rule.groups) or not 0 < rule.total <= table.live_count:
             raise unsatisfied()
+        self.rule, self.bytes_max = rule, bytes_max
+        self._state, self._names = table.state, table.names
+        self._met_max = getattr(table.state, "met_max", table.live_count)
 
-    def _row(self, table: Any, data: bytes) -> list[int]:
-        row = self.rule.choose(self.order(table, data))
+    def without(self, table: Placer) -> Chooser | None:
+        if not table.is_skipping or table.state.inner is not self._state:
+            raise ValueError("the table skips the nodes of another table")
+        rule = self.rule.without(table.state.positions)
+        return Chooser(table, rule, 0) if rule.total else None
+
+    def _order(self, data: bytes) -> list[int]:
+        return list(self._state.replicas(self._state.hash(data), self._met_max))
+
+    def _row(self, order: Iterable[int]) -> list[int]:
+        row = self.rule.choose(order)
         if len(row) < self.rule.total:
             raise unsatisfied()
         return row
 
-    def walk(self, table: Any, key: Any) -> list[int]:
-        self._check(table)
-        return self._row(table, key_bytes(key))
+    def walk(self, key: object) -> list[int]:
+        return self._row(self._order(key_bytes(key)))
 
-    def names(self, table: Any, key: Any) -> list[str]:
-        return [table.names[position] for position in self.walk(table, key)]
+    def names(self, key: object) -> list[str]:
+        return [self._names[position] for position in self.walk(key)]
 
-    def handoffs(self, table: Any, key: Any, limit: int) -> list[str]:
-        self._check(table)
-        data = key_bytes(key)
+    def handoffs(self, key: object, limit: int) -> list[str]:
         if limit < 0:
             raise ValueError(f"limit={limit} is negative")
-        chosen, rest = self._row(table, data), self.order(table, data)
+        rest = self._order(key_bytes(key))
+        chosen = self._row(rest)
         found: list[int] = []
         while chosen and len(found) < limit:
             rest = [position for position in rest if position not in chosen]
             found += (chosen := self.rule.choose(rest))
-        return [table.names[position] for position in found[:limit]]
+        return [self._names[position] for position in found[:limit]]
 
-    def lookup(self, table: Any, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None:
-        self._check(table)
+    def rows(self) -> NDArray[np.uint32]:
+        """The replicas of every point of a ring."""
+        if not isinstance(self._state, ring.State):
+            raise ValueError("only a ring has points")
+        owners = self._state.owners().tolist()
+        orders = (dict.fromkeys(owners[point:] + owners[:point]) for point in range(len(owners)))
+        return np.array([self._row(order) for order in orders], dtype=np.uint32)
+
+    def lookup(self, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None:
         _checked(self.rule, column, out, lo, hi)
         for i, data in enumerate(column.tolist(lo, hi), start=lo):
-            out[i] = self._row(table, data)
-
-
-@final
-class RingReplicas(_Replicas):
-    """A rule on the ring of one table."""
-
-    def __init__(self, table: Any, rule: Rule, bytes_max: int) -> None:
-        self.rule = rule
-        self.bytes_max = bytes_max
-        self._check(table)
-
-    def order(self, table: Any, data: bytes) -> list[int]:
-        order: list[int] = table.walk(data, table.live_count)
-        return order
-
-    def rows(self, table: Any) -> NDArray[np.uint32]:
-        """The replicas of every point of the ring."""
-        owners = table.owners().tolist()
-        rows = [
-            self.rule.choose(dict.fromkeys(owners[point:] + owners[:point]))
-            for point in range(len(owners))
-        ]
-        if any(len(row) < self.rule.total for row in rows):
-            raise unsatisfied()
-        return np.array(rows, dtype=np.uint32)
-
-
-@final
-class PlacerReplicas(_Replicas):
-    """A rule on one placer, applied in the placer's order of distinct nodes."""
-
-    def __init__(self, placer: Any, rule: Rule) -> None:
-        self.rule = rule
-        self._check(placer)
-        if placer.state is None or placer.live_count < rule.total:
-            raise unsatisfied()
-
-    def order(self, table: Any, data: bytes) -> list[int]:
-        most = getattr(table.state, "met_max", table.live_count)
-        return list(table.state.replicas(table.state.hash(data), most))
-
-
-def live(placer: Any) -> list[int]:
-    """The positions that keys can be placed on, ascending."""
-    return [] if placer.state is None else [int(position) for position in placer.state.live]
+            out[i] = self._row(self._order(data))
 
 
 def by_rank(rows: NDArray[np.uint32], ranks: NDArray[np.uint8]) -> NDArray[np.uint32]:

@@ -16,25 +16,23 @@ class State:
         self, table: Any, positions: frozenset[int], rehashes: bool, power: int = 0, width: int = 0
     ) -> None:
         table.check_wanted(1)
-        self.table, self.positions = table, positions
-        self._inner = inner = getattr(table, "state", None)
-        if inner is not None and inner.hash is bytes:
+        self.inner = inner = table.state
+        self.positions = positions
+        if inner.hash is bytes or table.is_skipping:
             raise ValueError("the nodes of this placer cannot be skipped")
         for position in positions:
             if not 0 <= position < len(table.nodes):
                 raise ValueError(f"there is no position {position}")
-        live = inner.live if inner else filter(table.points_at, range(len(table.nodes)))
-        self.live = [position for position in live if position not in positions]
+        self.live = [position for position in inner.live if position not in positions]
         self.live_count = len(self.live)
         self._most = getattr(inner, "met_max", table.live_count)
         self.met_max = self.live_count + self._most - table.live_count
-        self.hash = bytes  # the table hashes the key
+        self.hash = inner.hash
         self.nbytes = (len(table.nodes) // 64 + 1) * 8
 
-    def owner(self, key: bytes) -> int:
-        return self.replicas(key, 1)[0]
+    def owner(self, value: int) -> int:
+        return self.replicas(value, 1)[0]
 
-    def replicas(self, key: bytes, wanted: int) -> list[int]:
-        inner, width = self._inner, min(wanted + len(self.positions), self._most)
-        order = inner.replicas(inner.hash(key), width) if inner else self.table.walk(key, width)
+    def replicas(self, value: int, wanted: int) -> list[int]:
+        order = self.inner.replicas(value, min(wanted + len(self.positions), self._most))
         return [position for position in order if position not in self.positions][:wanted]

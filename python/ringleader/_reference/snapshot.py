@@ -1,4 +1,4 @@
-"""Lookups in one state of a locator, in plain Python. They ask the state's table.
+"""Lookups in one state of a locator, in plain Python. They ask a table of that state.
 
 The C API has no reference implementation, because compiled code cannot call one.
 """
@@ -13,24 +13,38 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader._reference.keys import Column, int_as_text, key_bytes
+from ringleader._reference.placer import Placer
 from ringleader.errors import EmptyRingError, SettingTypeError, TooFewNodes
+
+
+class _Nodes:
+    """Stands for the nodes of a table, of which a snapshot has only the names."""
+
+    is_numbered = True  # so the table takes the names as they are
+
+    def __init__(self, names: Sequence[str]) -> None:
+        self.names = names
+
+    def __len__(self) -> int:
+        return len(self.names)
 
 
 class SnapshotBase:
     """The base class of `Snapshot`: the lookups of one key, and the kernels for columns."""
 
-    __slots__ = ("_int_keys", "_names", "_table", "_watcher")
+    __slots__ = ("_int_keys", "_names", "_state", "_table", "_watcher")
 
     def __init__(
-        self, table: Any, names: Sequence[str], int_keys: str | None = None, watcher: Any = None
+        self, state: Any, names: Sequence[str], int_keys: str | None = None, watcher: Any = None
     ) -> None:
         if hasattr(self, "_table"):
             raise TypeError("the snapshot is already initialised and may be in use")
-        if table.live_count == 0:
+        if len(state.live) == 0:
             raise EmptyRingError("a snapshot needs a node that has a positive weight")
-        if table.live_count > len(names):
+        if len(state.live) > len(names):
             raise ValueError(f"the table has more than {len(names)} nodes")
-        self._table = table
+        self._state = state
+        self._table = Placer(state, _Nodes(names))
         self._names = names
         self._int_keys = int_keys
         self._watcher = watcher

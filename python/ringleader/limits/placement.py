@@ -61,6 +61,9 @@ EXCLUSIONS_CACHED_MAX: Final = 8
 #: as much as the locator's own table, so a larger locator prepares tables only for an `Exclusion`.
 #: Their tables of successors come on top of that.
 EXCLUSIONS_BYTES_MAX: Final = 2**27
+#: A ring treats a list or a tuple of so few keys like single keys. It skips the excluded nodes for
+#: them, and prepares no table.
+EXCLUSIONS_FEW_KEYS: Final = 32
 #: Subsets of tenants that a `ShuffleShards` caches.
 SUBSETS_CACHED_MAX: Final = 4096
 #: Table of the successors of all points of a ring, for one policy. If it would be larger, the ring

@@ -132,7 +132,8 @@ class LiveRing(HashRing, _Locator):
     def copy(self) -> HashRing:  # type: ignore[override]
         """Return a plain `HashRing` of the present members. This takes O(1)."""
         clone = self._state.ring.copy()
-        clone._share(self)  # `_state` is set a moment later, and a lookup may have seen more
+        # `_state` is set a moment later, and a lookup may have seen more.
+        clone._publish(self.table)
         return clone
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -156,11 +157,11 @@ class LiveRing(HashRing, _Locator):
         if state.version == self.version:
             state = self._state  # it keeps its tables for policies
         if state.ring.point_count:
-            self._share(state.ring)
+            self._publish(state.ring.table)
             self.__class__ = LiveRing
         else:
             self.__class__ = _VacantRing
-            self._share(state.ring)
+            self._publish(state.ring.table)
         self._state, self._entries = state, entries
         for listener in self._listeners:
             listener._wake.set()

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from ringleader import kernels, limits
 from ringleader.hashing import xxh3_64
 from ringleader.placement import spreading
+from ringleader.placement.bases import RingPlacer
 from ringleader.placement.node import Node
 from ringleader.placement.topology import Replicas
 
@@ -113,11 +114,11 @@ def in_order(points: Points) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
 
 
 def balancer_of(
-    table: kernels.ring.Table, nodes: Sequence[Node], asked: Sequence[int]
+    table: RingPlacer, nodes: Sequence[Node], asked: Sequence[int]
 ) -> kernels.balance.Balancer:
     """Load the one circle of a ring without a policy. `nodes` are those of the table."""
     units = [units_of(node) for node in nodes]
-    return kernels.balance.Balancer(table.tokens(), table.owners(), units, asked)
+    return kernels.balance.Balancer(table.state.tokens(), table.state.owners(), units, asked)
 
 
 def reweigh(balancer: kernels.balance.Balancer, position: int, node: Node, asked: int) -> None:

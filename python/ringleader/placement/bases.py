@@ -1,6 +1,11 @@
-"""What locators build on: two small base classes, and the direct path of their lookups."""
+"""What locators build on: small base classes, the search for a name, and the direct path."""
 
 from __future__ import annotations
+
+from abc import abstractmethod
+from bisect import bisect_left
+from collections.abc import Sequence
+from operator import attrgetter
 
 from ringleader import kernels
 from ringleader._internal.lazy import LazyModule
@@ -10,11 +15,45 @@ if TYPE_CHECKING:
     import typing
 
     from ringleader.keys import Kernel
+    from ringleader.placement.foreign import IntKeys
+    from ringleader.placement.node import Node
+
+    #: The table of any locator, and that of a ring of points.
+    Placer: typing.TypeAlias = kernels.placer.Placer[kernels.placer.State | None, Node]
+    RingPlacer: typing.TypeAlias = kernels.placer.Placer[kernels.ring.State, Node]
 else:
     typing = LazyModule("typing")
+    Placer = RingPlacer = kernels.placer.Placer
 
 #: Answers for exact lists, tuples and arrays in compiled code. The decorated method does the rest.
 DIRECT = kernels.lookups.DirectPath(kernels)
+_NAME = attrgetter("name")
+
+
+class IndexedNodes(Sequence["Node"]):
+    """The nodes of a table, if they are not a tuple that is sorted by name."""
+
+    #: Whether each name is the decimal text of its position. There may be billions of such nodes.
+    is_numbered = False
+    names: Sequence[str]
+
+    @abstractmethod
+    def position(self, name: str) -> int | None:
+        """The position of the node of this name, or None."""
+
+
+def position_of(nodes: Sequence[Node], name: str) -> tuple[int, bool]:
+    """Position of the node of this name (or where it would be inserted), and whether it exists."""
+    position = bisect_left(nodes, name, key=_NAME)
+    return position, position < len(nodes) and nodes[position].name == name
+
+
+def position_in(nodes: Sequence[Node], name: str) -> int | None:
+    """The position of the node of this name among the nodes of a table, or None."""
+    if type(nodes) is not tuple and isinstance(nodes, IndexedNodes):
+        return nodes.position(name)
+    position, found = position_of(nodes, name)
+    return position if found else None
 
 
 class TableLocator:
@@ -25,10 +64,14 @@ class TableLocator:
     """
 
     if TYPE_CHECKING:
+        _int_key: IntKeys | None  # only the formats of other systems have one
 
         @property
-        def table(self) -> typing.Any: ...
+        def table(self) -> Placer: ...
         def _keyed(self, kernel: Kernel) -> Kernel: ...
+
+    else:
+        _int_key = None
 
 
 class CopyMixin:
@@ -41,5 +84,5 @@ class CopyMixin:
     def __copy__(self) -> typing.Self:
         return self.copy()
 
-    def __deepcopy__(self, memo: dict[int, typing.Any]) -> typing.Self:
+    def __deepcopy__(self, memo: dict[int, object]) -> typing.Self:
         return self.copy()

@@ -40,10 +40,9 @@ from ringleader.errors import (
     SettingError,
     SettingTypeError,
 )
-from ringleader.keys import Key, KeyColumn, as_column, compute
+from ringleader.keys import Column, Key, KeyColumn, as_column, compute
 from ringleader.limits import BOUND_MAX
-from ringleader.placement.bases import TableLocator
-from ringleader.placement.exclusion import live_flags
+from ringleader.placement.bases import Placer, TableLocator
 from ringleader.placement.locator import BasicLocator
 from ringleader.placement.node import Node
 from ringleader.placement.values import decimal_as_float
@@ -126,7 +125,7 @@ def no_weight(count: int) -> EmptyRingError:
     )
 
 
-def bounded_nodes(table: Any, c: Fraction) -> Sequence[Node]:
+def bounded_nodes(table: Placer, c: Fraction) -> Sequence[Node]:
     """A table's nodes, with the weights that capacities follow.
 
     No key reaches a node without a point or slot. If the others would lack room for all keys, such
@@ -135,7 +134,7 @@ def bounded_nodes(table: Any, c: Fraction) -> Sequence[Node]:
     nodes: Sequence[Node] = table.nodes
     if table.live_count == len(nodes) or table.live_count >= sum(n.weight > 0 for n in nodes):
         return nodes
-    live = {at for at, is_live in enumerate(live_flags(table)) if is_live}
+    live = {at for at, is_live in enumerate(table.live_flags()) if is_live}
     shares, whole = shares_of(weights_of(nodes), c)
     if sum(shares[at] for at in live) >= whole:
         return nodes
@@ -153,7 +152,7 @@ def check_locator(locator: object) -> None:
 
 def is_ring(locator: object) -> TypeGuard[TableLocator]:
     """Return whether the locator is a ring of points, which the kernel can walk by itself."""
-    return isinstance(locator, kernels.ring.RingBase)
+    return isinstance(locator, TableLocator) and locator.table.is_ring
 
 
 def assign_bounded(
@@ -204,7 +203,7 @@ def assign_bounded(
         table = locator.table
         table.check_wanted(1)
 
-        def place(column: Any, result: NDArray[np.uint64], lo: int, hi: int) -> None:
+        def place(column: Column, result: NDArray[np.uint64], lo: int, hi: int) -> None:
             kernels.bounded.hash_keys(table, column, result, lo, hi)
 
         hashes = compute(keys, locator._keyed(place), np.uint64, None, None, threads)

@@ -1,8 +1,9 @@
 """`BoundedLoads`: counts the requests in flight on each node, and chooses nodes that have room.
 
-The kernel keeps the counters, and walks a whole ring by itself. This module chooses in all other
-cases. It reads the sums of the loads once, and offers the key to one node after the other, together
-with that node's capacity. The kernel accepts an offer only if the node's load is still below it.
+The kernel keeps the counters, and walks a ring by itself, also past excluded nodes. This module
+chooses in all other cases. It reads the sums of the loads once, and offers the key to one node
+after the other, together with that node's capacity. The kernel accepts an offer only if the node's
+load is still below it.
 """
 
 from __future__ import annotations
@@ -87,8 +88,8 @@ class BoundedLoads(kernels.bounded.LoadsBase):
         SettingError, SettingTypeError: `c` is not a number above 1, `margin` or `limit` is not an
             int of at least 0, or `locator` is not a locator.
 
-    `acquire` is fastest on a ring, if nothing is excluded. The first call after the locator changes
-    takes O(nodes).
+    `acquire` is fastest on a ring, with or without excluded nodes. The first call after the locator
+    changes takes O(nodes).
     """
 
     def __init__(
@@ -164,10 +165,14 @@ class BoundedLoads(kernels.bounded.LoadsBase):
         if not isinstance(self._ring, TableLocator):
             live = sum(node.weight > 0 for node in source)
             return widening(self._ring.get_nodes, key, live, 0)
-        ints = getattr(self._ring, "_int_key", None)
+        ints = self._ring._int_key
         return widening(source.walk_names, key if ints is None else ints(key), source.live_count, 0)
 
-    def _acquire_slowly(self, key: Key, exclude: Any, tenant: Key | None, size: int | None) -> str:
+    _names_in = staticmethod(names_in)
+
+    def _acquire_slowly(
+        self, key: Key, exclude: Iterable[str | Node] | None, tenant: Key | None, size: int | None
+    ) -> str:
         shards = self._shards
         if shards is None and (tenant is not None or size is not None):
             raise MisuseError("tenant and size need a BoundedLoads of a ShuffleShards")

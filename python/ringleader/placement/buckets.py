@@ -18,8 +18,8 @@ from ringleader import forks, kernels, limits
 from ringleader.errors import FormatError, VersionError, WeightError
 from ringleader.hashing import resolve_hash
 from ringleader.placement import saved
-from ringleader.placement.bases import CopyMixin
-from ringleader.placement.exclusion import drained
+from ringleader.placement.bases import CopyMixin, Placer
+from ringleader.placement.exclusion import Excluding, Rebuilding, drained
 from ringleader.placement.located import (
     checked_names,
     differences,
@@ -86,7 +86,6 @@ class BucketLocator(CopyMixin, SampledLocator):
     _settings: tuple[str, int]
     _now: Buckets
     _changing: forks.Lock
-    _skips_excluded = False  # replicas are rehashed, but the keys of a removed node are not
 
     # --- defined by each algorithm --------------------------------------------------------------
 
@@ -288,15 +287,21 @@ class BucketLocator(CopyMixin, SampledLocator):
             of[position] = NO_BUCKET
         return Buckets(swapped(now.nodes, node), of, count, removed)
 
-    def _drain(self, table: Any, positions: frozenset[int]) -> kernels.placer.Placer:
-        now = self._now
-        now = now._replace(nodes=drained(now.nodes, positions), of=now.of.copy())
-        for position in sorted(positions):
-            count, removed = self._freed(now, position)
-            now.of[position] = NO_BUCKET
-            now = now._replace(bucket_count=count, removed=removed)
-        self._adopt(now)
-        return self.table
+    def _excluding(self, table: Placer) -> Excluding:
+        # Replicas are rehashed, but the keys of a removed node are not.
+        draft = BucketLocator.copy(self)
+
+        def drain(positions: frozenset[int]) -> Placer:
+            now = draft._now
+            now = now._replace(nodes=drained(now.nodes, positions), of=now.of.copy())
+            for position in sorted(positions):
+                count, removed = draft._freed(now, position)
+                now.of[position] = NO_BUCKET
+                now = now._replace(bucket_count=count, removed=removed)
+            draft._adopt(now)
+            return draft.table
+
+        return Rebuilding(draft.table, drain)
 
     def _with(self, now: Buckets, added: Node) -> Buckets:
         nodes = joined(now.nodes, [added])

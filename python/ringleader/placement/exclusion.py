@@ -8,28 +8,38 @@ A lookup with `exclude` runs on another table, in which all nodes have their old
   for each node. Once it is prepared for a table of partitions, it lists each partition's nodes.
 
 Where both give the same answers, every set gets the second at first. It is *prepared* once its
-lookups have cost about as much as building the first, and gets the first from then on. Where they
-differ, the drained table is right. Some algorithms cannot drain a node.
+lookups have cost about as much as building the first, and gets the first from then on. Single keys
+on a ring never prepare a set, because they skip nodes nearly for free. Where the two differ, the
+drained table is right. Each algorithm says which of these cases it is, with an `Excluding`.
 
-Equal sets share their tables, whatever their types. The kernels find a prepared table by themselves
-(pyx/excluding.h). Threads that race here may build a table twice, but never wait.
+Equal sets share their tables, whatever their types. The kernels find the table of a frequent set by
+themselves (pyx/excluding.h). Threads that race here may build a table twice, but never wait.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Sized
 from weakref import WeakKeyDictionary
 
 from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
-from ringleader.errors import EmptyRingError, NodeNotFound, NodeTypeError, SettingTypeError
+from ringleader.errors import EmptyRingError, NodeTypeError, SettingTypeError
+from ringleader.placement.bases import Placer, position_in
 from ringleader.placement.node import Node
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     import typing
+    from typing import Protocol
+
+    #: Holds one tuple of pairs: a set, and the table without it. None is the cell's own table.
+    Cell: typing.TypeAlias = list[tuple[tuple[frozenset[object], Placer | None], ...]]
 else:
-    typing = LazyModule("typing")
+    typing, Protocol = LazyModule("typing"), object
+
+# Loaded with this module, so that the first failure of a node does not wait for it.
+_SkippingState = kernels.skipping.State
 
 
 class Exclusion(frozenset[str]):
@@ -41,15 +51,20 @@ class Exclusion(frozenset[str]):
         >>> ring.get_node("user:42"), ring.get_node("user:42", exclude=down)
         ('cache-3', 'cache-2')
 
-    `exclude` takes any collection of names, and gives the same answers for all. If equal sets are
-    used often, the locator prepares a table without these nodes. Lookups then cost about as much as
-    those without `exclude`. Preparing takes about as much time and memory as building the locator.
-    So it waits until the lookups with that set have cost as much, counted since the locator last
-    changed. For single keys, that is about one lookup for each node.
+    `exclude` takes any collection of names, and gives the same answers for all. Another thread may
+    change a set, a list or a dict while a lookup uses it.
+
+    A `HashRing` or a `TokenRing` skips the nodes on its own ring, for single keys and for lists of
+    up to 32 keys. So a failure costs these lookups no pause, and hardly any memory.
+
+    For other lookups, the locator prepares a table without the nodes if equal sets are used often.
+    Lookups then cost about as much as those without `exclude`. Preparing takes about as much time
+    and memory as building the locator. So it waits until the lookups with that set have cost as
+    much, counted since the locator last changed. The locator's `nbytes` includes these tables.
 
     You need an `Exclusion` only in these cases:
 
-    - A set, a list or a tuple may have changed, so each lookup compares all its names. An
+    - A set, a list or a dict may have changed, so each lookup compares all its names. An
       `Exclusion` or a `frozenset` is recognized at once, even if it has a whole datacenter.
     - A locator keeps the prepared tables of eight sets, or of fewer if they are large. It also
       keeps that of every `Exclusion`, for as long as the `Exclusion` is in use.
@@ -79,9 +94,13 @@ _BYTES_PER_CALL = 4096
 _PARTITIONS_PER_CALL = 32
 #: Those figures differ between algorithms and processors by less than this factor.
 _ONCE_MARGIN = 8
+#: After so many lookups of single keys, a set is not a retry's, and the kernels get to know it.
+_FREQUENT_CALLS = 16
+#: Searching for one name among the nodes costs as much as testing so many of them.
+_SCANNED_PER_SEARCH = 16
 
 
-def names_in(nodes: typing.Any) -> frozenset[str]:
+def names_in(nodes: Iterable[str | Node]) -> frozenset[str]:
     """The names in the argument `exclude`."""
     if type(nodes) not in _COLLECTIONS:
         if isinstance(nodes, Exclusion):  # it was checked when it was made
@@ -90,7 +109,19 @@ def names_in(nodes: typing.Any) -> frozenset[str]:
             raise NodeTypeError(
                 f"exclude must be a collection of names, such as a set, not {type(nodes).__name__}"
             )
-    return frozenset([node if type(node) is str else _name_of(node) for node in nodes])
+        nodes = _built_in(nodes)
+    # `list` copies a built-in collection in one step, so another thread may change it meanwhile.
+    return frozenset([node if type(node) is str else _name_of(node) for node in list(nodes)])
+
+
+def _built_in(nodes: Iterable[str | Node]) -> Iterable[str | Node]:
+    """The items of a subclass of set or dict, in a type that `list` copies in one step."""
+    iterate: object = type(nodes).__iter__
+    if isinstance(nodes, set) and iterate is set.__iter__:
+        return frozenset(nodes)
+    if isinstance(nodes, dict) and iterate in (dict.__iter__, OrderedDict.__iter__):
+        return dict.keys(nodes)
+    return nodes
 
 
 def _name_of(node: object) -> str:
@@ -101,162 +132,84 @@ def _name_of(node: object) -> str:
     return "".join(node)
 
 
-class _Derived:
-    """The tables without some nodes, and how many calls they have served."""
-
-    __slots__ = ("calls", "positions", "prepared", "skipping")
-
-    def __init__(self, positions: frozenset[int]) -> None:
-        self.positions = positions
-        self.calls = 0
-        self.skipping: typing.Any = None
-        self.prepared: typing.Any = None
+# --- how an algorithm excludes nodes ------------------------------------------------------------
 
 
-class _Kept:
-    """What was derived from one table, apart from the pairs in its cell `prepared`."""
+class Excluding(Protocol):
+    """How an algorithm leaves nodes out of one table. `Located._excluding` returns it."""
 
-    def __init__(self, table: typing.Any, skips: bool) -> None:
-        self.table = table
-        # What skipping tables wrap. A placer holds them in its cell, so they must not refer to it.
-        self.inner = table
-        if hasattr(table, "state"):
-            self.inner = kernels.placer.Placer(table.state, table.nodes, _names_of(table))
-        self.of_exclusions: WeakKeyDictionary[frozenset[str], _Derived] = WeakKeyDictionary()
-        self.unprepared: dict[frozenset[typing.Any], _Derived] = {}  # the last used comes last
-        self.calls_due, self.prepared_max = 0, limits.EXCLUSIONS_CACHED_MAX
-        if skips:
-            nbytes = max(1, table.nbytes)
-            partitions = 2 ** _shape_of(table)[0]
-            self.calls_due = max(
-                len(table.nodes), nbytes // _BYTES_PER_CALL, partitions // _PARTITIONS_PER_CALL
-            )
-            self.prepared_max = min(self.prepared_max, limits.EXCLUSIONS_BYTES_MAX // nbytes)
+    #: The table that positions refer to. If the locator has just changed, it may be a newer one.
+    table: Placer
+    #: Whether the right answer is to skip the excluded nodes in the order of `get_nodes`.
+    skips: bool
 
-    def keep_unprepared(self, names: frozenset[typing.Any], derived: _Derived) -> None:
-        unprepared = self.unprepared
-        while len(unprepared) >= limits.EXCLUSIONS_CACHED_MAX:
-            unprepared.pop(next(iter(unprepared.copy()), names), None)
-        unprepared[names] = derived
+    def calls_due(self) -> int:
+        """What `prepared` costs, in lookups of one key that `at_once` would have answered."""
 
-    def publish(self, names: frozenset[typing.Any], table: typing.Any) -> None:
-        """Put a prepared table first into the cell. The oldest one may have to go."""
-        others = [pair for pair in self.table.prepared[0] if pair[0] != names]
-        pair = (names, None if table is self.table else table)
-        self.table.prepared[0] = (pair, *others)[: max(1, self.prepared_max)]
+    def at_once(self, positions: frozenset[int]) -> Placer:
+        """The table without the nodes at `positions` that is cheapest to make."""
+
+    def prepared(self, positions: frozenset[int]) -> Placer:
+        """The table without the nodes at `positions` that has the fastest lookups."""
 
 
-def calls_for(keys: typing.Any, effort: int) -> int | None:
-    """What skipping nodes costs for a column, in lookups of one key. None if it has no length."""
-    try:
-        return 1 + len(keys) * effort // _KEYS_PER_CALL
-    except TypeError:
-        return None
-
-
-def table_without(
-    locator: typing.Any, table: typing.Any, exclude: typing.Any, calls: int | None
-) -> typing.Any:
-    """The table for lookups in `table` of `locator` without the nodes `exclude`.
+class Skipping:
+    """The `Excluding` of algorithms in which a key goes on to its next nodes.
 
     Args:
-        calls: as from `calls_for`. If it is not known, only an `Exclusion` is prepared at once.
-
-    Raises:
-        EmptyRingError: no node is left.
-        NodeTypeError: `exclude` is not a collection of names.
+        drain: builds the drained table, if the algorithm has one.
+        rehashes: whether the order of the nodes is the one of `rl_placer_rehash_replicas`.
+        shape: the power and the rows of a table of partitions.
     """
-    table.check_wanted(1)
-    kept = locator._tables_without
-    if kept is None or kept.table is not table:
-        kept = locator._tables_without = _Kept(table, locator._skips_excluded)
-    # The items of a set are checked only if it is new.
-    names = frozenset(exclude) if type(exclude) in (set, frozenset) else names_in(exclude)
-    for known, prepared in table.prepared[0]:
-        if known is names or known == names:
-            prepared = table if prepared is None else prepared
-            if names is exclude and known is not names:
-                kept.publish(names, prepared)  # the kernels know a frozen set by its identity
-            return prepared
-    is_exclusion = isinstance(exclude, Exclusion)
-    derived = kept.unprepared.pop(names, None)
-    if is_exclusion:
-        derived = kept.of_exclusions.get(names, derived)
-    if derived is None:
-        derived = _Derived(positions_of(locator, table, names_in(names)))
-    # A plain set may never come again, so this call must repay a table by itself, and surely.
-    is_due = derived.calls + (calls or 1) // _ONCE_MARGIN >= kept.calls_due
-    # Finding a large set in a cache costs as much as several lookups.
-    derived.calls += (calls or 1) + len(names) // 100
-    if is_exclusion:
-        is_due = calls is None or derived.calls >= kept.calls_due
-        kept.of_exclusions[names] = derived
-    if derived.prepared is None and is_due and (is_exclusion or kept.prepared_max > 0):
-        source = locator
-        if derived.positions and not locator._skips_excluded:
-            source = _ours(locator, "copy")(locator)
-            if source.table is not table:  # the locator has changed meanwhile
-                return table_without(source, source.table, names, calls)
-        derived.prepared = _derive(source, kept, derived.positions, prepares=True)
-    if derived.prepared is not None:
-        kept.publish(names, derived.prepared)
-        return derived.prepared
-    if derived.skipping is None:
-        derived.skipping = _derive(locator, kept, derived.positions, prepares=False)
-    kept.keep_unprepared(names, derived)
-    return derived.skipping
 
+    skips = True
 
-def _derive(
-    locator: typing.Any, kept: _Kept, positions: frozenset[int], *, prepares: bool
-) -> typing.Any:
-    """The table without the nodes at `positions`. To drain them may change `locator`."""
-    if not positions:
-        return kept.table
-    if prepares and (drain := _ours(locator, "_drain")):
-        derived = drain(locator, kept.table, positions)
-    else:
-        derived = _skipping(kept.inner, positions, locator._rehashes, prepares)
-    if derived.live_count == 0:
-        raise EmptyRingError(
-            f"all {kept.table.live_count} nodes that own keys are excluded; exclude fewer"
+    def __init__(
+        self,
+        table: Placer,
+        drain: Callable[[frozenset[int]], Placer] | None = None,
+        *,
+        rehashes: bool = False,
+        shape: tuple[int, int] = (0, 0),
+    ) -> None:
+        self.table, self._drain, self._rehashes, self._shape = table, drain, rehashes, shape
+
+    def calls_due(self) -> int:
+        table, partitions = self.table, 1 << self._shape[0]
+        return max(
+            len(table.nodes), table.nbytes // _BYTES_PER_CALL, partitions // _PARTITIONS_PER_CALL
         )
-    return derived
+
+    def at_once(self, positions: frozenset[int]) -> Placer:
+        return self._skipping(positions, 0, 0)
+
+    def prepared(self, positions: frozenset[int]) -> Placer:
+        if self._drain is None:
+            return self._skipping(positions, *self._shape)
+        return self._drain(positions)
+
+    def _skipping(self, positions: frozenset[int], power: int, width: int) -> Placer:
+        table = self.table
+        state = _SkippingState(table, positions, self._rehashes, power, width)
+        names = table.names if isinstance(table.names, tuple) else None
+        return kernels.placer.Placer(state if state.live_count else None, table.nodes, names)
 
 
-def _ours(locator: typing.Any, name: str) -> typing.Any:
-    """Return the package's own method of this name, even if a user's subclass has another one."""
-    classes = (it for it in type(locator).__mro__ if it.__module__.startswith("ringleader."))
-    return next(vars(it)[name] for it in classes if name in vars(it))
+class Rebuilding:
+    """The `Excluding` of algorithms in which the removal of a node also moves other keys."""
 
+    skips = False
 
-def positions_of(locator: typing.Any, table: typing.Any, names: Iterable[str]) -> frozenset[int]:
-    """The positions of those nodes that the table has."""
-    nodes, found = table.nodes, []
-    for name in names:
-        try:
-            found.append(locator._position(nodes, name))
-        except NodeNotFound:
-            continue
-    return frozenset(found)
+    def __init__(self, table: Placer, drain: Callable[[frozenset[int]], Placer]) -> None:
+        self.table, self._drain = table, drain
 
+    def calls_due(self) -> int:
+        return 0
 
-def _skipping(
-    table: typing.Any, positions: frozenset[int], rehashes: bool, is_prepared: bool
-) -> typing.Any:
-    shape = _shape_of(table) if is_prepared else ()
-    state = kernels.skipping.State(table, positions, rehashes, *shape)
-    return kernels.placer.Placer(state if state.live_count else None, table.nodes, _names_of(table))
+    def at_once(self, positions: frozenset[int]) -> Placer:
+        return self._drain(positions)
 
-
-def _shape_of(table: typing.Any) -> tuple[int, int]:
-    """The power and the rows of a table of partitions. Other tables have zeros."""
-    return getattr(getattr(table, "state", None), "shape", (0, 0))
-
-
-def _names_of(table: typing.Any) -> tuple[str, ...] | None:
-    """The names for another placer of the same nodes, unless the nodes make theirs on demand."""
-    return table.names if isinstance(table.nodes, tuple) else None
+    prepared = at_once
 
 
 def drained(nodes: Iterable[Node], positions: frozenset[int]) -> tuple[Node, ...]:
@@ -264,16 +217,171 @@ def drained(nodes: Iterable[Node], positions: frozenset[int]) -> tuple[Node, ...
     return tuple(node.with_weight(0) if at in positions else node for at, node in enumerate(nodes))
 
 
-def is_skipping(table: typing.Any) -> bool:
-    return hasattr(getattr(table, "state", None), "positions")
+# --- the tables that a table keeps --------------------------------------------------------------
 
 
-def live_flags(table: typing.Any) -> list[bool]:
-    """For each position of a table that skips no nodes, whether its node can have replicas."""
-    if not hasattr(table, "state"):
-        return list(map(bool, table.counts().tolist()))
-    live = set(kernels.replicas.live(table))
-    return [at in live for at in range(len(table.nodes))]
+class _Derived:
+    """The tables without some nodes, and how many calls they have served."""
+
+    __slots__ = ("at_once", "calls", "positions", "prepared", "skipped_calls")
+
+    def __init__(self, positions: frozenset[int]) -> None:
+        self.positions = positions
+        self.calls = 0  # those that count towards a prepared table
+        self.skipped_calls = 0  # the others
+        self.at_once: Placer | None = None
+        self.prepared: Placer | None = None
+
+
+class Exclusions:
+    """What was derived from a table, apart from its cells. The table holds this object.
+
+    Nothing here refers to that table, so it is all freed as soon as the locator changes.
+    """
+
+    def __init__(self, excluding: Excluding) -> None:
+        self.of_exclusions: WeakKeyDictionary[frozenset[object], _Derived] = WeakKeyDictionary()
+        self.unprepared: dict[frozenset[object], _Derived] = {}  # the last used comes last
+        self.calls_due, self.prepared_max = excluding.calls_due(), limits.EXCLUSIONS_CACHED_MAX
+        if excluding.skips:
+            fitting = limits.EXCLUSIONS_BYTES_MAX // max(1, excluding.table.nbytes)
+            self.prepared_max = min(self.prepared_max, fitting)
+
+    def keep_unprepared(self, names: frozenset[object], derived: _Derived) -> None:
+        unprepared = self.unprepared
+        while len(unprepared) >= limits.EXCLUSIONS_CACHED_MAX:
+            unprepared.pop(next(iter(unprepared.copy()), names), None)
+        unprepared[names] = derived
+
+
+def derived_tables(table: Placer) -> set[Placer]:
+    """All tables without some nodes that this table keeps."""
+    found = {other for cell in (table.prepared, table.skipping) for _, other in cell[0]}
+    if isinstance(kept := table.exclusions, Exclusions):
+        alive = [reference() for reference in kept.of_exclusions.keyrefs()]
+        of_alive = [kept.of_exclusions.get(names) for names in alive if names is not None]
+        for derived in filter(None, [*kept.unprepared.copy().values(), *of_alive]):
+            found |= {derived.at_once, derived.prepared}
+    return {other for other in found if other is not None}
+
+
+def _publish(cell: Cell, names: frozenset[object], table: Placer | None, most: int) -> None:
+    """Put a table first into a cell of `most` pairs. The oldest one may have to go."""
+    others = [pair for pair in cell[0] if pair[0] != names]
+    cell[0] = ((names, table), *others)[: max(1, most)]
+
+
+def _in_cell(table: Placer, cell: Cell, names: frozenset[object], exclude: object) -> Placer | None:
+    """The table that one of the cells of `table` has for these names."""
+    for known, other in cell[0]:
+        if known is names or known == names:
+            if names is exclude and known is not names:  # the kernels know it by its identity
+                _publish(cell, names, other, len(cell[0]))
+            return table if other is None else other
+    return None
+
+
+def calls_for(keys: object, effort: int) -> int | None:
+    """What skipping nodes costs for a column, in lookups of one key. None if it has no length."""
+    try:
+        return 1 + len(keys) * effort // _KEYS_PER_CALL if isinstance(keys, Sized) else None
+    except TypeError:  # an array without dimensions
+        return None
+
+
+def are_few(keys: object) -> bool:
+    """Whether a column is looked up as single keys are. pyx/lookups.pyx has the same rule."""
+    return (type(keys) is list or type(keys) is tuple) and len(keys) <= limits.EXCLUSIONS_FEW_KEYS
+
+
+def table_without(
+    table: Placer,
+    excluding_of: Callable[[Placer], Excluding],
+    exclude: Iterable[str | Node],
+    calls: int | None,
+    is_few: bool,
+) -> Placer:
+    """The table for lookups in `table` without the nodes `exclude`.
+
+    Args:
+        excluding_of: the method `_excluding` of the table's locator.
+        calls: as from `calls_for`. If it is not known, only an `Exclusion` is prepared at once.
+        is_few: whether the lookup is one of a single key, or of a column that `are_few`.
+
+    Raises:
+        EmptyRingError: no node is left.
+        NodeTypeError: `exclude` is not a collection of names.
+    """
+    table.check_wanted(1)
+    # The items of a set are checked only if it is new.
+    names = frozenset(exclude) if type(exclude) in (set, frozenset) else names_in(exclude)
+    found = _in_cell(table, table.prepared, names, exclude)
+    if found is None and is_few:
+        found = _in_cell(table, table.skipping, names, exclude)
+    if found is not None:
+        return found
+
+    excluding = excluding_of(table)
+    table = excluding.table
+    if not isinstance(kept := table.exclusions, Exclusions):
+        kept = table.exclusions = Exclusions(excluding)
+        table.may_skip = excluding.skips
+    is_exclusion = isinstance(exclude, Exclusion)
+    derived = kept.unprepared.pop(names, None)
+    if is_exclusion:
+        derived = kept.of_exclusions.get(names, derived)
+    if derived is None:
+        derived = _Derived(positions_of(table, names_in(names)))
+    if is_exclusion:
+        kept.of_exclusions[names] = derived
+
+    if is_few and excluding.skips and table.is_ring:
+        derived.skipped_calls += 1
+        is_due = False
+    else:
+        is_due = _count_towards_preparing(kept, derived, calls, len(names), is_exclusion)
+    if is_due and derived.prepared is None and derived.positions:
+        derived.prepared = _checked(table, excluding.prepared(derived.positions))
+    if is_due or derived.prepared is not None:
+        _publish(table.prepared, names, derived.prepared, kept.prepared_max)
+        return derived.prepared or table
+
+    if derived.at_once is None and derived.positions:
+        derived.at_once = _checked(table, excluding.at_once(derived.positions))
+    if is_few and derived.skipped_calls >= _FREQUENT_CALLS:
+        _publish(table.skipping, names, derived.at_once, limits.EXCLUSIONS_CACHED_MAX)
+    kept.keep_unprepared(names, derived)
+    return derived.at_once or table
+
+
+def _count_towards_preparing(
+    kept: Exclusions, derived: _Derived, calls: int | None, name_count: int, is_exclusion: bool
+) -> bool:
+    """Count a lookup, and return whether the set has now earned a prepared table."""
+    # A plain set may never come again, so this call must repay a table by itself, and surely.
+    is_due = derived.calls + (calls or 1) // _ONCE_MARGIN >= kept.calls_due
+    # Finding a large set in a cache costs as much as several lookups.
+    derived.calls += (calls or 1) + name_count // 100
+    if is_exclusion:
+        return calls is None or derived.calls >= kept.calls_due
+    return is_due and kept.prepared_max > 0
+
+
+def _checked(table: Placer, rest: Placer) -> Placer:
+    """Return `rest`, which is `table` without some nodes, if it has a node left."""
+    if rest.live_count == 0:
+        raise EmptyRingError(
+            f"all {table.live_count} nodes that own keys are excluded; exclude fewer"
+        )
+    return rest
+
+
+def positions_of(table: Placer, names: frozenset[str]) -> frozenset[int]:
+    """The positions of those nodes that the table has."""
+    nodes = table.nodes
+    if len(names) * _SCANNED_PER_SEARCH > len(nodes):
+        return frozenset([at for at, name in enumerate(table.names) if name in names])
+    return frozenset([at for name in names if (at := position_in(nodes, name)) is not None])
 
 
 def check_allow_fewer(allow_fewer: object) -> None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, ClassVar, TypeVar, overload
+from typing import Any, ClassVar, TypeVar, cast, overload
 
 import numpy as np
 from numpy.typing import NDArray
@@ -36,8 +36,9 @@ from ringleader.errors import (
 )
 from ringleader.hashing import resolve_hash
 from ringleader.placement import saved
-from ringleader.placement.bases import CopyMixin
-from ringleader.placement.located import checked_names, heading
+from ringleader.placement.bases import CopyMixin, IndexedNodes, Placer
+from ringleader.placement.exclusion import Excluding, Skipping
+from ringleader.placement.located import checked_names, found_position, heading
 from ringleader.placement.node import Node, as_node
 from ringleader.placement.placers import PlacerLocator
 from ringleader.placement.stats import RingStats
@@ -68,7 +69,7 @@ class _NumberNames(Sequence[str]):
         return str(self._numbers[at])
 
 
-class _Numbered(Sequence[Node]):
+class _Numbered(IndexedNodes):
     """Nodes with these names, created on access. A million buckets take no memory."""
 
     is_numbered = True
@@ -96,7 +97,7 @@ class _Numbered(Sequence[Node]):
         return number if number < len(self) and str(number) == name else None
 
 
-class _Named(Sequence[Node]):
+class _Named(IndexedNodes):
     """Nodes in the order of their buckets. They can also be found by name."""
 
     def __init__(self, nodes: Iterable[Node]) -> None:
@@ -213,7 +214,6 @@ class JumpHash(CopyMixin, PlacerLocator):
 
     _hash: str
     _seed: int
-    _rehashes = True
 
     def __init__(
         self,
@@ -239,12 +239,10 @@ class JumpHash(CopyMixin, PlacerLocator):
 
     @property
     def _buckets(self) -> _Numbered | _Named:
-        nodes: Any = self.table.nodes
-        buckets: _Numbered | _Named = nodes
-        return buckets
+        return cast("_Numbered | _Named", self.table.nodes)
 
-    def _position(self, nodes: Any, name: str) -> int:
-        return _found(nodes, name)
+    def _excluding(self, table: Placer) -> Excluding:
+        return Skipping(table, rehashes=True)
 
     # --- properties -----------------------------------------------------------------------------
 
@@ -267,22 +265,6 @@ class JumpHash(CopyMixin, PlacerLocator):
     def is_numbered(self) -> bool:
         """Whether the buckets are named by their numbers."""
         return isinstance(self._buckets, _Numbered)
-
-    def __contains__(self, name: object) -> bool:
-        if isinstance(name, Node):
-            name = name.name
-        return isinstance(name, str) and self._buckets.position(name) is not None
-
-    def node(self, name: str) -> Node:
-        """Return the node that has this name.
-
-        Raises:
-            NodeNotFound: no node has this name.
-        """
-        buckets = self._buckets
-        return buckets[_found(buckets, name)]
-
-    _node = node
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, JumpHash):
@@ -474,7 +456,7 @@ class JumpHash(CopyMixin, PlacerLocator):
         """
         with self._changing:
             buckets = self._buckets
-            place = _found(buckets, name)
+            place = found_position(buckets, name)
             if place + 1 != len(buckets):
                 raise NodeError(
                     f"node {name!r} has bucket {place}, but jump hash can remove only the last "
@@ -494,7 +476,7 @@ class JumpHash(CopyMixin, PlacerLocator):
         names = checked_names(names)
         with self._changing:
             buckets = self._buckets
-            going = {_found(buckets, name) for name in names}
+            going = {found_position(buckets, name) for name in names}
             staying = len(buckets) - len(going)
             if going and min(going) < staying:
                 raise NodeError(
@@ -512,9 +494,9 @@ class JumpHash(CopyMixin, PlacerLocator):
             WeightError, NodeTypeError: the weight is not 1.
         """
         buckets = self._buckets
-        _as_bucket(buckets[_found(buckets, name)].with_weight(weight))
+        _as_bucket(buckets[found_position(buckets, name)].with_weight(weight))
 
-    def _given_nodes(self, nodes: Any) -> tuple[Node, ...]:
+    def _given_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> tuple[Node, ...]:
         return _named(nodes).nodes
 
     def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
@@ -559,7 +541,7 @@ class JumpHash(CopyMixin, PlacerLocator):
             buckets = self._buckets
             if isinstance(buckets, _Numbered):
                 raise NodeError("numbered buckets cannot get other names")
-            place = _found(buckets, name)
+            place = found_position(buckets, name)
             if other.name != name and buckets.position(other.name) is not None:
                 raise DuplicateNode(f"node {other.name!r} already has a bucket")
             self._rebuild(_Named((*buckets.nodes[:place], other, *buckets.nodes[place + 1 :])))
@@ -624,18 +606,3 @@ class JumpHash(CopyMixin, PlacerLocator):
             return cls(ordered, hash=hash, seed=seed)
 
         return saved.unframe(data, KIND, body)
-
-
-def _found(buckets: _Numbered | _Named, name: str) -> int:
-    """The bucket of the node of this name.
-
-    Raises:
-        NodeNotFound: no node has this name.
-        NodeTypeError: `name` is not a str.
-    """
-    if not isinstance(name, str):
-        raise NodeTypeError(f"a node's name must be a str, not {type(name).__name__}")
-    place = buckets.position(name)
-    if place is None:
-        raise NodeNotFound(f"there is no node {name!r}; .names lists the {len(buckets)} nodes")
-    return place

@@ -16,7 +16,8 @@ from numpy.typing import NDArray
 from ringleader import forks, limits
 from ringleader.errors import FormatError, LimitError, WeightError
 from ringleader.placement import foreign, saved
-from ringleader.placement.exclusion import drained
+from ringleader.placement.bases import Placer
+from ringleader.placement.exclusion import Excluding, Rebuilding, drained
 from ringleader.placement.located import checked_names, found_position, heading, joined
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.points import PointRing
@@ -62,7 +63,6 @@ class ListedRing(PointRing):
     _changing: forks.Lock
     _servers: tuple[str, ...]
     _settings: tuple[Any, ...]
-    _skips_excluded = False  # the points of a server may depend on the other servers
 
     def _start(self, listed: Sequence[Node], *settings: Any, int_keys: str | None) -> None:
         self._int_key = foreign.IntKeys(int_keys)
@@ -110,7 +110,7 @@ class ListedRing(PointRing):
     def __repr__(self) -> str:
         table = self.table
         settings = self._describe() + foreign.described(self.int_keys)
-        return f"<{heading(self, table.names)}, {table.point_count} points{settings}>"
+        return f"<{heading(self, table.names)}, {table.state.point_count} points{settings}>"
 
     # --- changes --------------------------------------------------------------------------------
 
@@ -203,12 +203,18 @@ class ListedRing(PointRing):
         with self._changing:
             self._swap(self.node(name).with_weight(weight))
 
-    def _drain(self, table: Any, positions: frozenset[int]) -> Any:
-        by_name = {node.name: node for node in drained(self.nodes, positions)}
-        self._settle([by_name[name] for name in self._servers])
-        return self.table
+    def _excluding(self, table: Placer) -> Excluding:
+        # The points of a server may depend on the other servers.
+        draft = ListedRing.copy(self)
 
-    def _given_nodes(self, nodes: Any) -> tuple[Node, ...]:
+        def drain(positions: frozenset[int]) -> Placer:
+            by_name = {node.name: node for node in drained(draft.nodes, positions)}
+            draft._settle([by_name[name] for name in draft._servers])
+            return draft.table
+
+        return Rebuilding(draft.table, drain)
+
+    def _given_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> tuple[Node, ...]:
         return tuple(in_order(nodes))
 
     def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
@@ -227,7 +233,7 @@ class ListedRing(PointRing):
         clone._changing = forks.Lock()
         with self._changing:
             clone._settings, clone._servers = self._settings, self._servers
-            clone._share(self)
+            clone._publish(self.table)
         return clone
 
     def to_bytes(self) -> bytes:

@@ -5,9 +5,7 @@ Looking up one key needs neither NumPy nor `typing`, so this module imports neit
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from operator import attrgetter
 
 from ringleader import forks, kernels, limits
 from ringleader._internal.lazy import LazyModule
@@ -21,7 +19,8 @@ from ringleader.errors import (
     SpaceError,
     TooFewNodes,
 )
-from ringleader.placement.bases import DIRECT, TableLocator
+from ringleader.placement.bases import DIRECT, Placer, RingPlacer, TableLocator, position_in
+from ringleader.placement.bases import position_of as position_of
 from ringleader.placement.node import Node, replaced, sorted_nodes
 from ringleader.placement.values import checked_int as checked_int
 
@@ -65,27 +64,10 @@ else:
         return getattr(LazyModule(f"ringleader.placement.{_ELSEWHERE[name]}"), name)
 
 
-_NAME = attrgetter("name")
 #: Skipping nodes costs a key's replicas at least so many times as much as its owner.
 _REPLICAS_EFFORT = 16
 #: A binary search for a name costs as much as putting so many nodes into a dict.
 _SEARCH_NODES = 8
-
-
-class _NodeNames(Sequence[str]):
-    """The names of a tuple of nodes. Unlike a tuple of names, it is made in O(1)."""
-
-    def __init__(self, nodes: tuple[Node, ...]) -> None:
-        self._nodes = nodes
-
-    def __len__(self) -> int:
-        return len(self._nodes)
-
-    def __getitem__(self, at: typing.Any) -> typing.Any:
-        return self._nodes[at].name
-
-    def __iter__(self) -> Iterator[str]:
-        return (node.name for node in self._nodes)
 
 
 class Located(TableLocator):
@@ -96,21 +78,10 @@ class Located(TableLocator):
 
     if TYPE_CHECKING:
         _changing: forks.Lock
-        _int_key: typing.Any  # `foreign.IntKeys` in other systems' formats, else None
 
-        @property
-        def table(self) -> Table: ...
-
-    # How `exclude` works for this algorithm (exclusion.py).
-    #: Whether the right answer is to skip the excluded nodes in the order of `get_nodes`.
-    _skips_excluded = True
-    #: Whether that order is the one of `rl_placer_rehash_replicas`.
-    _rehashes = False
-    #: None, or a method that takes a table and a frozenset of positions, and returns the table in
-    #: which these nodes have the weight 0. Unless `_skips_excluded`, it may change the locator, and
-    #: is called on a copy that has this table.
-    _drain: typing.Any = None
-    _tables_without: typing.Any = None
+    def _excluding(self, table: Placer) -> exclusion.Excluding:
+        """How this algorithm leaves nodes out of one of its tables."""
+        return exclusion.Skipping(table)
 
     @property
     def nodes(self) -> tuple[Node, ...]:
@@ -124,10 +95,15 @@ class Located(TableLocator):
 
     @property
     def nbytes(self) -> int:
-        """The size of the lookup tables in bytes, including the tables for replica policies."""
+        """The size in bytes of all lookup tables that the locator keeps.
+
+        That includes the tables for replica policies and for excluded nodes, and the spare table
+        that makes the next change of a ring faster.
+        """
         table = self.table
-        kept: list[Placing] = list(table.policies.values())
-        return table.nbytes + sum(placing.nbytes for placing in kept)
+        others = () if table.exclusions is None else exclusion.derived_tables(table)
+        spare = table.state.spare_bytes if _is_ring(table) else 0
+        return spare + sum(map(_bytes_of, (table, *others)))
 
     def __len__(self) -> int:
         return len(self.table.nodes)
@@ -156,8 +132,8 @@ class Located(TableLocator):
 
     def _node_named(self, name: str) -> Node:
         table = self.table
-        found = _search(table, name) if isinstance(name, str) else None
-        return table.nodes[found_position(table.nodes, name)] if found is None else found
+        position = _search(table, name) if isinstance(name, str) else None
+        return table.nodes[found_position(table.nodes, name) if position is None else position]
 
     _node = _node_named  # `node` for our own methods, because a subclass may use that name
 
@@ -189,7 +165,7 @@ class Located(TableLocator):
         with self._changing:
             self._set_nodes(members)
 
-    def _given_nodes(self, nodes: typing.Any) -> tuple[Node, ...]:
+    def _given_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> tuple[Node, ...]:
         """The argument of `set_nodes`, in the order that `_set_nodes` needs."""
         return sorted_nodes(nodes, self.nodes)
 
@@ -282,46 +258,57 @@ class Located(TableLocator):
 
     def _lookup_snapshot(self, exclude: Iterable[str | Node] | None = None) -> snapshots.Snapshot:
         """`snapshot`, also where that name has another meaning. The C API calls it."""
-        table, ints = self._table_without(exclude), getattr(self, "_int_key", None)
+        table, ints = self._table_without(self.table, exclude), self._int_key
         table.check_wanted(1)
-        nodes, choice = table.nodes, None if ints is None else ints.choice
-        names = _NodeNames(nodes) if isinstance(nodes, tuple) else table.names
-        return snapshots.Snapshot(table, names, choice, ints if choice is None else None)
+        choice = None if ints is None else ints.choice
+        return snapshots.Snapshot(table.state, table.names, choice, None if choice else ints)
 
     def _table_without(
-        self, exclude: Iterable[str | Node] | None, keys: object = None, effort: int = 1
-    ) -> Table:
-        """The current table, or one without these nodes in which positions are the same.
+        self,
+        table: Placer,
+        exclude: Iterable[str | Node] | None,
+        keys: object = None,
+        effort: int = 1,
+    ) -> Placer:
+        """`table`, or one without these nodes in which positions are the same.
 
         `keys` is the column that will be looked up in it, if that is known. `effort` says how many
         owners could be found in the time of one of its keys.
         """
-        table: Table = self.table
-        if exclude is not None:
-            table = exclusion.table_without(self, table, exclude, exclusion.calls_for(keys, effort))
-        return table
+        if exclude is None:
+            return table
+        calls, is_few = exclusion.calls_for(keys, effort), exclusion.are_few(keys)
+        return exclusion.table_without(table, self._excluding, exclude, calls, is_few)
 
     def _nodes_among(
         self,
-        table: typing.Any,
+        whole: Placer,
         key: columns.Key,
-        n: typing.Any,
-        exclude: typing.Any,
+        n: int | topology.Replicas,
+        exclude: Iterable[str | Node] | None,
         allow_fewer: bool,
     ) -> list[str]:
         """`get_nodes` with its options. The kernels answer by themselves where they can."""
+        table = whole
         if exclude is not None:
-            table = exclusion.table_without(self, table, exclude, 1)
-        n = self._possible(table, n, exclude, allow_fewer)
-        if self._int_key is not None and hasattr(key, "__index__"):
+            table = exclusion.table_without(whole, self._excluding, exclude, 1, True)
+        possible = self._possible(table, whole, n, exclude is not None, allow_fewer)
+        if self._int_key is not None:
             key = self._int_key(key)
-        names: list[str] = table.walk_names(key, n) if type(n) is int else n.names(table, key)
-        return names
+        return table.walk_names(key, possible) if isinstance(possible, int) else possible.names(key)
 
     def _possible(
-        self, table: typing.Any, n: typing.Any, exclude: typing.Any, allow_fewer: bool
-    ) -> typing.Any:
-        """The number of nodes that the table will give for `n`, or the kernel of that policy."""
+        self,
+        table: Placer,
+        whole: Placer,
+        n: int | topology.Replicas,
+        excludes: bool,
+        allow_fewer: bool,
+    ) -> int | kernels.replicas.Chooser:
+        """The number of nodes that `table` will give for `n`, or the chooser of that policy.
+
+        If the lookup `excludes` nodes, `table` is `whole` without them.
+        """
         if allow_fewer is not False:
             exclusion.check_allow_fewer(allow_fewer)
             table.check_wanted(1)
@@ -330,9 +317,9 @@ class Located(TableLocator):
                 if allow_fewer and hasattr(n, "__index__") and n > table.live_count:
                     n = table.live_count
                 return table.check_wanted(n)
-            return policies.applied(table, n, allow_fewer)
+            return policies.applied(table, whole, n, allow_fewer)
         except (TooFewNodes, PolicyError) as error:
-            if exclude is None:
+            if not excludes:
                 raise
             if isinstance(n, topology.Replicas):
                 raise type(error)(f"{error}; excluded nodes count as nodes of weight 0") from None
@@ -345,8 +332,7 @@ class Located(TableLocator):
 
     def _keyed(self, kernel: columns.Kernel) -> columns.Kernel:
         """`kernel`, with int keys hashed as `int_keys` says."""
-        ints = getattr(self, "_int_key", None)  # a subclass may have only `table`
-        return kernel if ints is None else ints.around(kernel)
+        return kernel if self._int_key is None else self._int_key.around(kernel)
 
     @DIRECT.lookup
     def lookup(
@@ -391,7 +377,7 @@ class Located(TableLocator):
             EmptyRingError: no node has a positive weight, or all that have one are excluded.
             NodeTypeError: `exclude` is not a collection of names.
         """
-        table = self._table_without(exclude, keys)
+        table = self._table_without(self.table, exclude, keys)
         table.check_wanted(1)
         if nulls != "refuse":
             return owners.with_nulls(
@@ -400,7 +386,7 @@ class Located(TableLocator):
         return columns.compute(keys, self._keyed(table.lookup), np.uint32, None, out, threads)
 
     def _lookup_in(
-        self, table: Table, threads: int, keys: columns.KeyColumn
+        self, table: Placer, threads: int, keys: columns.KeyColumn
     ) -> npt.NDArray[np.uint32]:
         table.check_wanted(1)
         return columns.compute(keys, self._keyed(table.lookup), np.uint32, None, None, threads)
@@ -433,7 +419,7 @@ class Located(TableLocator):
         Raises:
             MissingExtra: the library is not installed.
         """
-        table = self._table_without(exclude, keys)
+        table = self._table_without(self.table, exclude, keys)
         return owners.named(
             functools.partial(self._lookup_in, table, threads), table.names, keys, to, nulls
         )
@@ -464,7 +450,7 @@ class Located(TableLocator):
             rows: if True, each batch is an array of indexes into `keys`. Use the indexes to pick
                 the values that belong to the keys, or to put the nodes' replies back in order.
         """
-        table = self._table_without(exclude, keys)
+        table = self._table_without(self.table, exclude, keys)
         return owners.grouped(
             functools.partial(self._lookup_in, table, threads), table.names, keys, rows, nulls
         )
@@ -497,20 +483,18 @@ class Located(TableLocator):
                 missing.
             SettingTypeError: `n` is neither an int nor a policy.
         """
-        table = self._table_without(exclude, keys, _REPLICAS_EFFORT)
-        possible = self._possible(table, n, exclude, allow_fewer)
-        is_policy = type(possible) is not int
-        filled = possible.rule.total if is_policy else possible
+        whole = self.table
+        table = self._table_without(whole, exclude, keys, _REPLICAS_EFFORT)
+        possible = self._possible(table, whole, n, exclude is not None, allow_fewer)
+        filled = possible if isinstance(possible, int) else possible.rule.total
         width = n.total if isinstance(n, topology.Replicas) else checked_int("n", n)
 
         def lookup(
-            some: typing.Any, into: npt.NDArray[np.uint32] | None = None
+            some: columns.KeyColumn, into: npt.NDArray[np.uint32] | None = None
         ) -> npt.NDArray[np.uint32]:
-            kernel: columns.Kernel = table.lookup_replicas
-            if is_policy:
-                kernel = functools.partial(possible.lookup, table)
-            elif exclude is None or not exclusion.is_skipping(table):
-                kernel = self._walks(table, filled, some)
+            kernel = (
+                self._walks(table, filled, some) if isinstance(possible, int) else possible.lookup
+            )
             if filled < width:
                 kernel = owners.padded(kernel, filled)
             return columns.compute(some, self._keyed(kernel), np.uint32, width, into, threads)
@@ -542,19 +526,16 @@ class Located(TableLocator):
             SettingError, SettingTypeError: `limit` is negative, or not an int.
             TooFewNodes, PolicyError, KeyTypeError, ...: as `get_nodes`.
         """
-        table: typing.Any = self.table
+        table = self.table
         limit = len(table.nodes) if limit is None else checked_int("limit", limit)
         if limit < 0:
             raise SettingError(f"limit={limit} is negative")
-        n = self._possible(table, n, None, False)
-        ints = getattr(self, "_int_key", None)
-        if ints is not None:
-            key = ints(key)
-        if type(n) is int:
-            names: list[str] = table.walk_names(key, min(n + limit, table.live_count))[n:]
-        else:
-            names = n.handoffs(table, key, limit)
-        return names
+        possible = self._possible(table, table, n, False, False)
+        if self._int_key is not None:
+            key = self._int_key(key)
+        if isinstance(possible, int):
+            return table.walk_names(key, min(possible + limit, table.live_count))[possible:]
+        return possible.handoffs(key, limit)
 
     if TYPE_CHECKING:
 
@@ -621,14 +602,9 @@ class Located(TableLocator):
             (far if node.dc != dc else near if node.zone == zone else local).append(name)
         return near + local + far
 
-    def _position(self, nodes: typing.Any, name: str) -> int:
-        """The position of the node of this name in a table's nodes, or NodeNotFound."""
-        return found_position(nodes, name)
-
-    def _walks(self, table: typing.Any, n: int, keys: columns.KeyColumn) -> columns.Kernel:
+    def _walks(self, table: Placer, n: int, keys: columns.KeyColumn) -> columns.Kernel:
         """The kernel that finds the first `n` distinct nodes for such a column."""
-        kernel: columns.Kernel = table.lookup_replicas
-        return kernel
+        return table.lookup_replicas
 
     def diff(
         self,
@@ -679,17 +655,26 @@ class Located(TableLocator):
         return (kind.from_bytes, (kind.to_bytes(self),))
 
 
-def _search(table: typing.Any, name: str) -> Node | None:
-    """The node of this name. The table gets a dict once the searches have cost as much."""
-    by_name: dict[str, Node] = table.nodes_by_name
+def _is_ring(
+    table: Placer,
+) -> typing.TypeGuard[RingPlacer]:
+    return table.is_ring
+
+
+def _bytes_of(table: Placer) -> int:
+    """The bytes of a table and of its caches, apart from the tables without some nodes."""
+    choosers, rows = list(table.policies.values()), list(table.token_rows.values())
+    return table.nbytes + sum(it.nbytes for it in choosers) + sum(it.nbytes for it in rows)
+
+
+def _search(table: Placer, name: str) -> int | None:
+    """The position of this name. The kernel gets a dict once the searches have cost as much."""
     nodes = table.nodes
-    if len(by_name) == len(nodes) and type(name) is str:
-        return by_name.get(name)
-    table.names_asked += 1
-    if not by_name and table.names_asked * _SEARCH_NODES > len(nodes):
-        by_name.update({node.name: node for node in nodes})
-    position, found = position_of(nodes, name)
-    return nodes[position] if found else None
+    if not table.is_numbered and not table.nodes_by_name:
+        table.names_asked += 1
+        if table.names_asked * _SEARCH_NODES > len(nodes):
+            table.nodes_by_name.update({node.name: node for node in nodes})
+    return position_in(nodes, name)
 
 
 def heading(locator: object, names: Sequence[str]) -> str:
@@ -700,7 +685,7 @@ def heading(locator: object, names: Sequence[str]) -> str:
     return f"{type(locator).__name__} of {len(names)} nodes [{', '.join(shown)}]"
 
 
-def joined(nodes: Iterable[typing.Any], added: Iterable[Node]) -> tuple[Node, ...]:
+def joined(nodes: Iterable[Node], added: Iterable[Node]) -> tuple[Node, ...]:
     """Merge nodes and added nodes, sorted by name.
 
     Raises:
@@ -775,13 +760,7 @@ def check_owners_only(n: object, what: str) -> None:
         )
 
 
-def position_of(nodes: tuple[typing.Any, ...], name: str) -> tuple[int, bool]:
-    """Position of the node of this name (or where it would be inserted), and whether it exists."""
-    position = bisect_left(nodes, name, key=_NAME)
-    return position, position < len(nodes) and nodes[position].name == name
-
-
-def found_position(nodes: tuple[typing.Any, ...], name: str) -> int:
+def found_position(nodes: Sequence[Node], name: str) -> int:
     """Position of the node of this name.
 
     Raises:
@@ -790,7 +769,7 @@ def found_position(nodes: tuple[typing.Any, ...], name: str) -> int:
     """
     if not isinstance(name, str):
         raise NodeTypeError(f"a node's name must be a str, not {type(name).__name__}")
-    position, found = position_of(nodes, name)
-    if not found:
+    position = position_in(nodes, name)
+    if position is None:
         raise NodeNotFound(f"there is no node {name!r}; .names lists the {len(nodes)} nodes")
     return position

@@ -225,7 +225,7 @@ class Locator(BasicLocator, Protocol, metaclass=_ChecksBasics):
 
 
 class Table(Protocol):
-    """The state of a locator. It is immutable; a change of the locator publishes a new table."""
+    """What programs may use of a locator's table. A change of the locator publishes a new one."""
 
     @property
     def nodes(self) -> tuple[Any, ...]: ...
@@ -245,7 +245,7 @@ class Table(Protocol):
 
 
 class Placing(Protocol):
-    """A policy applied to one table. Each call gets the table again (pyx/replicas.pyx says why)."""
+    """Kept for programs that import it. A table's policies are `kernels.replicas.Chooser`s."""
 
     @property
     def nbytes(self) -> int: ...

@@ -20,7 +20,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, ClassVar, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -35,6 +36,8 @@ from ringleader.errors import (
 )
 from ringleader.hashing import resolve_hash
 from ringleader.placement import saved
+from ringleader.placement.bases import Placer
+from ringleader.placement.exclusion import Excluding, Rebuilding
 from ringleader.placement.located import check_owners_only
 from ringleader.placement.members import MemberPlacer
 from ringleader.placement.node import Node
@@ -128,12 +131,10 @@ class Maglev(MemberPlacer):
     SMALL: ClassVar[int] = 65_537
     LARGE: ClassVar[int] = 655_373
 
-    _skips_excluded = False  # without a node, the others fill the table differently
-
     if TYPE_CHECKING:
 
         @property
-        def table(self) -> kernels.placer.Placer: ...
+        def table(self) -> kernels.placer.Placer[kernels.maglev.State | None, Node]: ...
 
     def __init__(
         self,
@@ -157,6 +158,10 @@ class Maglev(MemberPlacer):
                 f"{near}{prime_from(max(2, table_size))}"
             )
         self._begin(nodes, hash, seed, (table_size,))
+
+    def _excluding(self, table: Placer) -> Excluding:
+        # Without a node, the others fill the table differently.
+        return Rebuilding(table, partial(MemberPlacer._without, self, table))
 
     @staticmethod
     def suggest_table_size(node_count: int, peak_to_mean: float = 1.01) -> int:
@@ -228,7 +233,8 @@ class Maglev(MemberPlacer):
         """
         table = self.table
         table.check_wanted(1)
-        state: Any = table.state
+        state = table.state
+        assert state is not None
         slots: NDArray[np.uint32] = state.slots()
         return slots
 
@@ -236,16 +242,17 @@ class Maglev(MemberPlacer):
         """The exact share of the hashes of each node. `points` are its slots. O(table_size)."""
         table = self.table
         names, nodes = table.names, table.nodes
-        weights = np.array([node.weight for node in nodes], dtype=np.float64)  # type: ignore[attr-defined]
-        if table.state is None:
-            return RingStats.of(names, weights, np.zeros(len(names), np.uint32), [0] * len(names))
-        state: Any = table.state
+        weights = np.array([node.weight for node in nodes], dtype=np.float64)
+        if (state := table.state) is None:
+            return RingStats.of(
+                tuple(names), weights, np.zeros(len(names), np.uint32), [0] * len(names)
+            )
         counts = state.counts()
         # Slot s has the hashes s, s + M, s + 2 M ...: one more where s < 2**64 mod M.
         each, longer = divmod(CIRCLE, self.table_size)
         more = np.bincount(state.slots()[:longer], minlength=len(names)).tolist()
         arcs = [each * count + extra for count, extra in zip(counts.tolist(), more, strict=True)]
-        return RingStats.of(names, weights, counts, arcs)
+        return RingStats.of(tuple(names), weights, counts, arcs)
 
     @property
     def space(self) -> Space:
@@ -273,7 +280,7 @@ class Maglev(MemberPlacer):
         last = np.flatnonzero(np.append(slots[1:] != slots[:-1], True)).tolist()
         # The last number of slot s is ceil((s + 1) 2**64 / M) - 1.
         ends = np.array([((at + 1) * CIRCLE - 1) // size for at in last], dtype=np.uint64)
-        nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
+        nodes = tuple(table.nodes)
         return Ranges(self.space, nodes, ends, slots[last][:, np.newaxis])
 
     # --- bytes ----------------------------------------------------------------------------------

@@ -66,7 +66,8 @@ def save_mapped(ring: locator.BasicLocator, path: str | os.PathLike[str]) -> Non
         raise BuildError("mapped ring files need a little-endian CPU")
     if os.path.exists(path) and not os.path.isfile(path):
         raise SettingError(f"{path} is not a regular file, so it is not replaced")
-    table = ring._lookup_snapshot()._table  # read once, because another thread may change the ring
+    ring._lookup_snapshot()  # an empty live ring raises an error of its own
+    table = ring.table  # read once, because another thread may change the ring
     data = kernels.mapped.encode(table, _INT_KEYS.index(ring.int_keys))
     is_secret = kernels.mapped.hash_kind(table) == HASHES["siphash13"]
     mode = 0o666 if sys.platform == "win32" else 0o444  # Windows cannot replace a read-only file
@@ -111,10 +112,10 @@ class MappedRing(Snapshot):
             else:
                 data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
         try:
-            table, names, int_keys = kernels.mapped.parse(data)
+            state, names, int_keys = kernels.mapped.parse(data)
         except FormatError as error:
             raise type(error)(f"{path}: {error}") from None
-        super().__init__(table, names, _INT_KEYS[int_keys])
+        super().__init__(state, names, _INT_KEYS[int_keys])
         # Links are not resolved, so that `latest` follows a link that is pointed elsewhere.
         self._path = path if os.path.isabs(path) else os.path.join(os.getcwd(), path)
         self._identity = _identity(status)
@@ -138,7 +139,7 @@ class MappedRing(Snapshot):
     def copy(self) -> MappedRing:
         """Another object for the same mapping, in O(1)."""
         clone = MappedRing.__new__(MappedRing)
-        Snapshot.__init__(clone, self._table, self._names, self._int_keys)
+        Snapshot.__init__(clone, self._state, self._names, self._int_keys)
         clone._path, clone._identity = self._path, self._identity
         return clone
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import operator
 from abc import abstractmethod
 from collections.abc import Iterable, Mapping
-from typing import Any, ClassVar, TypeVar
+from functools import partial
+from typing import ClassVar, TypeVar
 
 from ringleader import forks, kernels
 from ringleader.hashing import resolve_hash
-from ringleader.placement.bases import CopyMixin
-from ringleader.placement.exclusion import drained
+from ringleader.placement.bases import CopyMixin, Placer
+from ringleader.placement.exclusion import Excluding, Skipping, drained
 from ringleader.placement.located import checked_names, found_position, heading, joined, swapped
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.placers import PlacerLocator
@@ -45,7 +46,7 @@ class MemberPlacer(CopyMixin, PlacerLocator):
         self._rebuild(sorted_nodes(nodes))
 
     @abstractmethod
-    def _state_of(self, nodes: tuple[Node, ...]) -> Any:
+    def _state_of(self, nodes: tuple[Node, ...]) -> kernels.placer.State | None:
         """Build the kernel's state for nodes sorted by name. None: no node has a weight."""
 
     @abstractmethod
@@ -145,7 +146,10 @@ class MemberPlacer(CopyMixin, PlacerLocator):
     def _swap(self, node: Node) -> None:
         self._rebuild(swapped(self.nodes, node))
 
-    def _drain(self, table: Any, positions: frozenset[int]) -> kernels.placer.Placer:
+    def _excluding(self, table: Placer) -> Excluding:
+        return Skipping(table, partial(MemberPlacer._without, self, table))
+
+    def _without(self, table: Placer, positions: frozenset[int]) -> Placer:
         nodes = drained(table.nodes, positions)
         return kernels.placer.Placer(self._state_of(nodes), nodes)
 

@@ -24,7 +24,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from typing import Any, ClassVar, TypeVar
+from typing import ClassVar, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -157,19 +157,18 @@ class MultiProbe(MemberPlacer):
         to g. S is linear between two such distances.
         """
         table = self.table
-        nodes: tuple[Any, ...] = table.nodes
+        nodes = table.nodes
         weights = np.array([node.weight for node in nodes], dtype=np.float64)
         points = np.array([points_of(node, self.points) for node in nodes], dtype=np.uint32)
-        if table.state is None:
-            return RingStats.expected(table.names, weights, points, np.zeros(len(nodes)))
-        state: Any = table.state
+        if not isinstance(state := table.state, kernels.multiprobe.State):
+            return RingStats.expected(tuple(table.names), weights, points, np.zeros(len(nodes)))
         tokens = state.tokens()
         gaps = (tokens - np.roll(tokens, 1)).astype(np.float64) / CIRCLE
         if len(tokens) == 1 or gaps.sum() == 0:
             gaps[0] = 1.0  # one token: the gap is the whole circle
         shares = _shares(gaps, self.probes)
         share = np.bincount(state.owners(), shares, minlength=len(nodes)).astype(np.float64)
-        return RingStats.expected(table.names, weights, points, share)
+        return RingStats.expected(tuple(table.names), weights, points, share)
 
     # --- bytes ----------------------------------------------------------------------------------
 

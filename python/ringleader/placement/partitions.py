@@ -44,7 +44,8 @@ from ringleader.errors import (
 from ringleader.hashing import hash_column, resolve_hash
 from ringleader.keys import Key, KeyColumn
 from ringleader.placement import partition_plan, saved
-from ringleader.placement.bases import CopyMixin
+from ringleader.placement.bases import CopyMixin, Placer
+from ringleader.placement.exclusion import Excluding, Skipping
 from ringleader.placement.located import checked_names, found_position, heading, swapped
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.partition_format import read_table, write_table
@@ -672,6 +673,10 @@ class Partitions(CopyMixin, PlacerLocator):
         self._adopt(after)
         self._staged = staged
         return report
+
+    def _excluding(self, table: Placer) -> Excluding:
+        assert isinstance(table.state, kernels.partitions.State)
+        return Skipping(table, shape=table.state.shape)
 
     def _adopt(self, built: Built) -> None:
         self._built = built

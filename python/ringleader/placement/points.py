@@ -2,38 +2,59 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sized
+from collections.abc import Iterable, Sequence, Sized
 
 from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import PolicyError
-from ringleader.placement.bases import CopyMixin
-from ringleader.placement.located import Located
+from ringleader.placement.bases import CopyMixin, Placer, RingPlacer
 from ringleader.placement.node import Node
+from ringleader.placement.placers import PlacerLocator
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    import functools
     import typing
 
     import numpy as np
     import numpy.typing as npt
 
     from ringleader import keys as columns
-    from ringleader.placement import policies, topology
+    from ringleader.placement import exclusion, policies, topology
     from ringleader.placement import ranges as spaces  # methods have these two names
     from ringleader.placement import stats as statistics
+
 else:
-    functools, typing = LazyModule("functools"), LazyModule("typing")
+    typing = LazyModule("typing")
     np, npt = LazyModule("numpy"), LazyModule("numpy.typing")
     columns = LazyModule("ringleader.keys")
+    exclusion = LazyModule("ringleader.placement.exclusion")
     policies = LazyModule("ringleader.placement.policies")
     spaces = LazyModule("ringleader.placement.ranges")
     statistics = LazyModule("ringleader.placement.stats")
     topology = LazyModule("ringleader.placement.topology")
 
 
-class PointRing(CopyMixin, Located, kernels.ring.RingBase):
+def _ring_table(
+    hasher: tuple[int, int, int],
+    nodes: tuple[Node, ...],
+    counts: Sequence[int] | npt.NDArray[np.uint32],
+    tokens: Sequence[int] | npt.NDArray[np.uint64] | None = None,
+) -> RingPlacer:
+    """Build the table of these nodes, sorted by name, from their numbers of points.
+
+    `tokens`, if given, replace the tokens derived from the names. They are grouped by node.
+    """
+    state = kernels.ring.State(*hasher, tuple([node.name for node in nodes]), counts, tokens)
+    return kernels.placer.Placer(state, nodes, state.names)
+
+
+def _drained(table: Placer, positions: frozenset[int]) -> RingPlacer:
+    assert isinstance(table.state, kernels.ring.State)
+    state = table.state.without(positions)
+    return kernels.placer.Placer(state, table.nodes, state.names)
+
+
+class PointRing(CopyMixin, PlacerLocator):
     """A ring of points. A key belongs to the node of the first token >= its hash.
 
     Any number of threads may look up keys while another thread changes the ring. Lookups never
@@ -42,10 +63,12 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
     A lookup takes O(1) on average.
     """
 
+    _unbuilt = _ring_table((0, 0, 0), (), [])
+
     if TYPE_CHECKING:
 
         @property
-        def table(self) -> kernels.ring.Table: ...
+        def table(self) -> RingPlacer: ...
 
         @property
         def space(self) -> spaces.Space:
@@ -59,7 +82,7 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
             exclude: Iterable[str | Node] | None = None,
             allow_fewer: bool = False,
         ) -> list[str]:
-            """The names of the first distinct nodes clockwise from `key` (`RingBase`)."""
+            """The names of the first distinct nodes clockwise from `key` (`PlacerBase`)."""
 
         def copy(self) -> typing.Self:
             """Copy the ring. Later changes of one do not affect the other."""
@@ -67,25 +90,63 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         def to_bytes(self) -> bytes:
             """Save the ring."""
 
-    if not TYPE_CHECKING:  # `Located` comes first, but these are compiled
-        node = _node = kernels.ring.RingBase.node
-        __contains__ = kernels.ring.RingBase.__contains__
-        handoffs = kernels.ring.direct_handoffs(Located.handoffs, __name__, "PointRing.handoffs")
+    # --- changes: the caller holds the lock, and has checked the arguments ----------------------
+
+    def _build(
+        self,
+        kind: int,
+        seed: int,
+        seed_hi: int,
+        nodes: tuple[Node, ...],
+        counts: Sequence[int] | npt.NDArray[np.uint32],
+        tokens: Sequence[int] | npt.NDArray[np.uint64] | None = None,
+    ) -> None:
+        self._publish(_ring_table((kind, seed, seed_hi), nodes, counts, tokens))
+
+    def _splice(self, position: int, gone_count: int, node: Node | None, count: int) -> None:
+        """Put `node`, with `count` hashed points, in place of 0 or 1 nodes at `position`."""
+        table, gone = self.table, slice(position, position + gone_count)
+        nodes, names = list(table.nodes), list(table.names)
+        nodes[gone], names[gone] = ([], []) if node is None else ([node], [node.name])
+        state = table.state.with_count(tuple(names), position, count)
+        self._publish(kernels.placer.Placer(state, tuple(nodes), state.names))
+
+    def _patch(
+        self,
+        nodes: tuple[Node, ...],
+        position: int,
+        gone: npt.NDArray[np.uint64],
+        tokens: npt.NDArray[np.uint64],
+        owners: npt.NDArray[np.uint32],
+    ) -> bool:
+        """Change given tokens as `State.with_edits` does. False if the caller has to build."""
+        table = self.table
+        names, step = list(table.names), len(nodes) - len(table.nodes)
+        if step > 0:
+            names.insert(position, nodes[position].name)
+        elif step < 0:
+            del names[position]
+        state = table.state.with_edits(tuple(names), position, gone, tokens, owners)
+        if state is not None:
+            self._publish(kernels.placer.Placer(state, nodes, state.names))
+        return state is not None
+
+    # --- properties -----------------------------------------------------------------------------
 
     @property
     def point_count(self) -> int:
         """The total number of points on the ring."""
-        return self.table.point_count
+        return self.table.state.point_count
 
     @property
     def tokens(self) -> npt.NDArray[np.uint64]:
         """A copy of all tokens, in ascending order. A token is a point's place on the ring."""
-        return self.table.tokens()
+        return self.table.state.tokens()
 
     @property
     def token_owners(self) -> npt.NDArray[np.uint32]:
         """A new array that holds, for each of `tokens`, the position of its node in `nodes`."""
-        return self.table.owners()
+        return self.table.state.owners()
 
     def ranges(self, n: int | topology.Replicas = 1) -> spaces.Ranges:
         """Return the ranges of the hash space, with their replicas, in O(points * replicas).
@@ -99,50 +160,41 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         """
         return self._ranges(self.table, n)
 
-    def _ranges(self, table: kernels.ring.Table, n: int | topology.Replicas) -> spaces.Ranges:
+    def _ranges(self, table: RingPlacer, n: int | topology.Replicas) -> spaces.Ranges:
         if isinstance(n, topology.Replicas):
             table.check_wanted(1)
             owners = self._rows(table, n)
         elif (n := table.check_wanted(n)) == 1:
-            owners = table.owners()[:, np.newaxis]
+            owners = table.state.owners()[:, np.newaxis]
         elif n <= limits.REPLICAS_MAX:
             owners = self._rows(table, topology.Replicas(n))
         else:
             raise PolicyError(f"{n} replicas; at most {limits.REPLICAS_MAX} are possible")
-        tokens = table.tokens()
+        tokens = table.state.tokens()
         first = np.ones(len(tokens), dtype=bool)  # of equal tokens, the first owns the range
         np.not_equal(tokens[1:], tokens[:-1], out=first[1:])
         if not first.all():
             tokens, owners = tokens[first], owners[first]
-        nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
-        return spaces.Ranges(self.space, nodes, tokens, owners)
+        return spaces.Ranges(self.space, tuple(table.nodes), tokens, owners)
 
-    def _table_replaced(self) -> None:
-        self._tables_without = None  # they would keep the old table alive
+    def _excluding(self, table: Placer) -> exclusion.Excluding:
+        return exclusion.Skipping(table, lambda positions: _drained(table, positions))
 
-    def _drain(self, table: kernels.ring.Table, positions: frozenset[int]) -> kernels.ring.Table:
-        return table.without(positions)
-
-    def _walks(self, table: typing.Any, n: int, keys: columns.KeyColumn) -> columns.Kernel:
+    def _walks(self, table: Placer, n: int, keys: columns.KeyColumn) -> columns.Kernel:
         # Walking the ring is fast, because neighbours mostly have different nodes. A table of
         # successors is a third faster, so it is built only if the column has more keys than rows.
-        placing = table.policies.get(n)
-        if placing is None:
-            worth = 2 <= n <= limits.WALK_ROWS_MAX and isinstance(keys, Sized)
-            kernel: columns.Kernel = table.lookup_replicas
-            if not worth or len(keys) < table.point_count:  # type: ignore[arg-type]
-                return kernel
+        chooser, state = table.policies.get(n), table.state
+        if not chooser and isinstance(state, kernels.ring.State) and 2 <= n <= limits.WALK_ROWS_MAX:
+            is_long = isinstance(keys, Sized) and len(keys) >= state.point_count
             # The ring's own slices give three nodes faster still, unless a node often repeats.
-            if n <= 3 and table.counts().max() <= table.point_count // 16:
-                return kernel
-            placing = policies.keep(table, n, topology.Replicas(n))
-        return functools.partial(placing.lookup, table)
+            if is_long and (n > 3 or state.counts().max() > state.point_count // 16):
+                chooser = policies.keep(table, n, topology.Replicas(n))
+        return table.lookup_replicas if chooser is None else chooser.lookup
 
-    def _rows(self, table: kernels.ring.Table, policy: topology.Replicas) -> npt.NDArray[np.uint32]:
+    def _rows(self, table: RingPlacer, policy: topology.Replicas) -> npt.NDArray[np.uint32]:
         """The replicas of each point. The table does not keep them."""
-        nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
-        rule = policy.rule(nodes, (table.counts() > 0).tolist())
-        return kernels.replicas.RingReplicas(table, rule, 0).rows(table)
+        rule = policy.rule(table.nodes, table.live_flags())
+        return kernels.replicas.Chooser(table, rule, 0).rows()
 
     def stats(self, policy: topology.Replicas | None = None) -> statistics.RingStats:
         """Return the exact share of the hash space that each node owns, in O(points * replicas).
@@ -160,10 +212,11 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
             PolicyError, EmptyRingError: as `ranges`.
         """
         table = self.table
-        nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
-        weights = np.array([node.weight for node in nodes], dtype=np.float64)
+        weights = np.array([node.weight for node in table.nodes], dtype=np.float64)
         if policy is not None:
             return statistics.RingStats.of_replicas(
-                self.ranges(policy), weights, table.counts(), policy
+                self.ranges(policy), weights, table.state.counts(), policy
             )
-        return statistics.RingStats.of(table.names, weights, table.counts(), table.arcs())
+        return statistics.RingStats.of(
+            tuple(table.names), weights, table.state.counts(), table.state.arcs()
+        )

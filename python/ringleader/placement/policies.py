@@ -1,71 +1,63 @@
-"""Replica policies applied to a table: the kernel of each, which the table keeps.
+"""Replica policies applied to a table: the chooser of each, which the table keeps.
 
-One kernel serves all lookups of a policy on a table, with and without `allow_fewer`, and its
-handoffs. A table that skips nodes derives its rule from that of the table which it wraps, so a
-retry does not visit all nodes.
+One chooser serves all lookups of a policy on a table, with and without `allow_fewer`, and its
+handoffs. A table that skips nodes derives its chooser from that of the whole table, so a retry does
+not visit all nodes.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Hashable
+from typing import TypeVar
 
 from ringleader import kernels, limits
-from ringleader.placement.exclusion import is_skipping, live_flags
+from ringleader.placement.bases import Placer
 from ringleader.placement.topology import Replicas
 
-if TYPE_CHECKING:
-    from ringleader.placement.locator import Placing
+_Value = TypeVar("_Value")
 
 
-def applied(table: Any, policy: Replicas, allow_fewer: bool) -> Placing:
-    """The kernel of the policy on this table.
+def applied(
+    table: Placer, whole: Placer, policy: Replicas, allow_fewer: bool
+) -> kernels.replicas.Chooser:
+    """The chooser of the policy on `table`, which is `whole`, or that without some nodes.
 
     Raises:
         PolicyError: the nodes cannot satisfy the policy, or with `allow_fewer` no part of it.
         EmptyRingError: the table has no nodes.
     """
-    placing = _cached(table, policy)
-    if placing is None or (placing.rule.is_short and not allow_fewer):
-        policy._check(table.nodes, _live_flags(table))
-    assert placing is not None
-    return placing
+    chooser = table.policies.get(policy)
+    if chooser is None and table.is_skipping:
+        of_whole = whole.policies.get(policy) or keep(whole, policy, policy)
+        if of_whole is not None and (chooser := of_whole.without(table)) is not None:
+            remember(table, table.policies, policy, chooser)
+    elif chooser is None:
+        chooser = keep(table, policy, policy)
+    if chooser is None or (chooser.rule.is_short and not allow_fewer):
+        policy._check(table.nodes, table.live_flags())
+    assert chooser is not None
+    return chooser
 
 
-def _cached(table: Any, policy: Replicas) -> Placing | None:
-    placing: Placing | None = table.policies.get(policy)
-    return keep(table, policy, policy) if placing is None else placing
-
-
-def keep(table: Any, key: Any, policy: Replicas) -> Placing | None:
-    """Make the policy's kernel, and keep it under `key`. None if it could choose no node."""
+def keep(table: Placer, key: Replicas | int, policy: Replicas) -> kernels.replicas.Chooser | None:
+    """Make the policy's chooser, and keep it under `key`. None if it could choose no node."""
     table.check_wanted(1)
-    if is_skipping(table):
-        whole = _cached(table.state.table, policy)
-        rule = None if whole is None else whole.rule.without(table.state.positions)
-    else:
-        rule = policy._rule(table.nodes, live_flags(table))
-    if rule is None or rule.total == 0:
+    rule = policy._rule(table.nodes, table.live_flags())
+    if rule.total == 0:
         return None
-    placing: Placing
-    if hasattr(table, "state"):
-        placing = kernels.replicas.PlacerReplicas(table, rule)
-    else:
-        placing = kernels.replicas.RingReplicas(table, rule, limits.SUCCESSORS_BYTES_MAX)
-    remember(table, key, placing)
-    return placing
+    chooser = kernels.replicas.Chooser(table, rule, limits.SUCCESSORS_BYTES_MAX)
+    remember(table, table.policies, key, chooser)
+    return chooser
 
 
-def remember(table: Any, key: Any, value: Any) -> None:
-    """Keep a value that has `nbytes` with the table, in place of the oldest if need be."""
-    policies: dict[Any, Any] = table.policies
-    while len(policies) >= limits.POLICIES_CACHED_MAX:
-        policies.pop(next(iter(list(policies)), None), None)
+def remember(
+    table: Placer,
+    cache: dict[Hashable, _Value],
+    key: Replicas | int,
+    value: _Value,
+) -> None:
+    """Put a value into one of the table's caches, in place of the oldest if need be."""
+    while len(cache) >= limits.POLICIES_CACHED_MAX:
+        cache.pop(next(iter(list(cache)), key), None)
         table.recent_policies[0] = ()  # or they would keep its memory
-    policies[key] = value
-
-
-def _live_flags(table: Any) -> list[bool]:
-    if not is_skipping(table):
-        return live_flags(table)
-    flags, excluded = live_flags(table.state.table), table.state.positions
-    return [is_live and at not in excluded for at, is_live in enumerate(flags)]
+    cache[key] = value

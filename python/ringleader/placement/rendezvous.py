@@ -29,8 +29,8 @@ from ringleader.errors import (
 )
 from ringleader.hashing import resolve_hash
 from ringleader.placement import foreign, saved
-from ringleader.placement.bases import CopyMixin
-from ringleader.placement.exclusion import drained
+from ringleader.placement.bases import CopyMixin, Placer
+from ringleader.placement.exclusion import Excluding, Rebuilding, Skipping, drained
 from ringleader.placement.located import (
     checked_names,
     found_position,
@@ -206,12 +206,10 @@ class Rendezvous(CopyMixin, SampledLocator):
         self._salts = salts
         self._publish(placer)
 
-    def _placer_of(
-        self, nodes: tuple[Node, ...], salts: NDArray[np.uint64]
-    ) -> kernels.placer.Placer:
+    def _placer_of(self, nodes: tuple[Node, ...], salts: NDArray[np.uint64]) -> Placer:
         weights = np.array([node.weight for node in nodes], dtype=np.float64)
         live = np.flatnonzero(weights > 0).astype(np.uint32)
-        state: Any = None
+        state: kernels.placer.State | None = None
         if len(live) and self.flavor == "pymemcache":
             names = [nodes[position].name.encode() for position in live.tolist()]
             state = kernels.rendezvous.Pymemcache(self._settings.seed, names, live)
@@ -227,15 +225,16 @@ class Rendezvous(CopyMixin, SampledLocator):
             )
         return kernels.placer.Placer(state, nodes)
 
-    @property
-    def _skips_excluded(self) -> bool:  # type: ignore[override]
-        # The weights of a skeleton's groups depend on their nodes, and pymemcache has no hashes.
-        return self._settings.clusters == 1 and self._settings.flavor == "ringleader"
+    def _excluding(self, table: Placer) -> Excluding:
+        def drain(positions: frozenset[int]) -> Placer:
+            # `_salts` may already be those of a newer table.
+            salts = self._salts_of([name.encode() for name in table.names])
+            return self._placer_of(drained(table.nodes, positions), salts)
 
-    def _drain(self, table: Any, positions: frozenset[int]) -> kernels.placer.Placer:
-        # `_salts` may already be those of a newer table.
-        salts = self._salts_of([node.name.encode() for node in table.nodes])
-        return self._placer_of(drained(table.nodes, positions), salts)
+        # The weights of a skeleton's groups depend on their nodes, and pymemcache has no hashes.
+        if self._settings.clusters == 1 and self._settings.flavor == "ringleader":
+            return Skipping(table, drain)
+        return Rebuilding(table, drain)
 
     def _tables(
         self, salts: NDArray[np.uint64], weights: NDArray[np.float64], live: NDArray[np.uint32]

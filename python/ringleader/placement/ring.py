@@ -29,6 +29,7 @@ from ringleader.errors import (
     SettingError,
     SettingTypeError,
 )
+from ringleader.placement.bases import RingPlacer
 from ringleader.placement.located import (
     checked_names,
     differences,
@@ -192,7 +193,7 @@ class HashRing(PointRing):
         self._changing = forks.Lock()
         # At most one balancer, with the table whose points it has. Copies share the list. A change
         # pops the balancer first, so only one ring gets it, and a change that fails discards it.
-        self._kept: list[tuple[kernels.ring.Table, kernels.balance.Balancer]] = []
+        self._kept: list[tuple[RingPlacer, kernels.balance.Balancer]] = []
         members = sorted_nodes(nodes)
         counts = _counts_of(members, vnodes)
         _checked_points(sum(counts))
@@ -241,15 +242,15 @@ class HashRing(PointRing):
             return False
         if self._placement == "hashed" or mine is others:
             return True
-        return np.array_equal(mine.tokens(), others.tokens()) and np.array_equal(
-            mine.owners(), others.owners()
+        return np.array_equal(mine.state.tokens(), others.state.tokens()) and np.array_equal(
+            mine.state.owners(), others.state.owners()
         )
 
     def __repr__(self) -> str:
         table = self.table
         return (
             f"<{heading(self, table.names)}, "
-            f"{table.point_count} points, vnodes={self.vnodes}, hash={self.hash!r}, "
+            f"{table.state.point_count} points, vnodes={self.vnodes}, hash={self.hash!r}, "
             f"seed={self.seed if self.hash != 'siphash13' else '(secret)'}"
             + ("" if self._placement == "hashed" else f", placement={self._placement!r}")
             + ("" if self._policy is None else f", replicas={self._policy!r}")
@@ -327,7 +328,7 @@ class HashRing(PointRing):
         names = checked_names(names)
         with self._changing:
             table = self.table
-            nodes: tuple[typing.Any, ...] = table.nodes
+            nodes = table.nodes
             going = dict.fromkeys(nodes[found_position(nodes, name)].name for name in names)
             if not going:
                 return
@@ -380,15 +381,15 @@ class HashRing(PointRing):
         count = points_of(node, self.vnodes)
         nodes = joined(table.nodes, [node])
         position = position_of(table.nodes, node.name)[0]
-        _checked_points(table.point_count + count)
+        _checked_points(table.state.point_count + count)
         if self._placement == "hashed":
-            self._add(position, node, count)
+            self._splice(position, 0, node, count)
         else:
             self._balance(nodes, position)
 
     def _remove(self, position: int) -> None:
         if self._placement == "hashed":
-            self._drop(position)
+            self._splice(position, 1, None, 0)
         else:
             self._balance(_without(self.nodes, position), position)
 
@@ -396,9 +397,9 @@ class HashRing(PointRing):
         table = self.table
         position = found_position(table.nodes, node.name)
         count = points_of(node, self.vnodes)
-        _checked_points(table.point_count - table.points_at(position) + count)
+        _checked_points(table.state.point_count - table.state.points_at(position) + count)
         if self._placement == "hashed":
-            self._set(position, node, count)
+            self._splice(position, 1, node, count)
         else:
             self._balance(swapped(self.nodes, node), position)
 
@@ -420,11 +421,13 @@ class HashRing(PointRing):
         adds, removes = len(nodes) > len(before), len(nodes) < len(before)
         node = before[position].with_weight(0) if removes else nodes[position]
         if self._policy is not None:
-            listed, owners = swapped(before, node) if removes else nodes, table.owners()
+            listed, owners = swapped(before, node) if removes else nodes, table.state.owners()
             if adds:
                 owners += owners >= position
             asked = _counts_of(listed, self.vnodes)
-            points = balanced.changed(table.tokens(), owners, listed, asked, self._policy, position)
+            points = balanced.changed(
+                table.state.tokens(), owners, listed, asked, self._policy, position
+            )
             if removes:
                 points = points._replace(counts=np.delete(points.counts, position))
             self._put(nodes, points)
@@ -452,10 +455,10 @@ class HashRing(PointRing):
 
     def _adopt(self, draft: HashRing) -> None:
         """Publish all changes that were made to a copy, in one step."""
-        self._share(draft)
+        self._publish(draft.table)
         self._kept = draft._kept
 
-    def _put(self, nodes: tuple[typing.Any, ...], points: balanced.Points) -> None:
+    def _put(self, nodes: tuple[Node, ...], points: balanced.Points) -> None:
         """Publish a table with these points."""
         _, hash_name, seed = self._settings
         self._build(*resolve_hash(hash_name, seed), nodes, points.counts, points.tokens)
@@ -469,7 +472,7 @@ class HashRing(PointRing):
         clone._placement, clone._policy = self._placement, self._policy
         clone._changing = forks.Lock()
         clone._kept = self._kept
-        clone._share(self)
+        clone._publish(self.table)
         return clone
 
     def to_bytes(self) -> bytes:
@@ -482,13 +485,15 @@ class HashRing(PointRing):
             True
         """
         table = self.table
-        nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
+        nodes = tuple(table.nodes)
         ring = saved.SavedRing(self.vnodes, self.hash, self.seed, nodes)
         if self._placement == "hashed":
             return saved.dump(ring)
-        by_node = np.argsort(table.owners(), kind="stable")
+        by_node = np.argsort(table.state.owners(), kind="stable")
         return saved.dump_balanced(
-            saved.SavedBalanced(ring, self._policy, table.counts(), table.tokens()[by_node])
+            saved.SavedBalanced(
+                ring, self._policy, table.state.counts(), table.state.tokens()[by_node]
+            )
         )
 
     @classmethod

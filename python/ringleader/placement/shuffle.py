@@ -26,7 +26,8 @@ from ringleader.errors import (
 )
 from ringleader.hashing import hash_column, resolve_hash
 from ringleader.keys import Column, Key, KeyColumn, compute
-from ringleader.placement.exclusion import names_in, positions_of
+from ringleader.placement.bases import Placer
+from ringleader.placement.exclusion import Excluding, Skipping, names_in, positions_of
 from ringleader.placement.located import Located, heading
 from ringleader.placement.node import Node
 from ringleader.placement.owners import padded
@@ -70,9 +71,12 @@ class Subset(PlacerLocator):
 
     def __init__(self, nodes: tuple[Node, ...], hasher: tuple[int, int, int], mask: int) -> None:
         self._arguments = (nodes, hasher, mask)
-        self._publish(self._drain(None, frozenset()))
+        self._publish(self._without(frozenset()))
 
-    def _drain(self, table: Any, positions: frozenset[int]) -> kernels.placer.Placer:
+    def _excluding(self, table: Placer) -> Excluding:
+        return Skipping(table, self._without)
+
+    def _without(self, positions: frozenset[int]) -> Placer:
         nodes, hasher, mask = self._arguments
         live = [at for at in range(len(nodes)) if at not in positions]
         state = None
@@ -83,11 +87,11 @@ class Subset(PlacerLocator):
             state = kernels.rendezvous.State(*hasher, salts, np.ones(len(live)), targets, starts, 0)
         return kernels.placer.Placer(state, nodes)
 
-    def update_node(self, name: str, **changes: Any) -> NoReturn:
+    def update_node(self, name: str, **changes: object) -> NoReturn:
         """Refuse the change, with `MisuseError`. Change the node in the fleet instead."""
         raise MisuseError("a subset never changes; change the node in the fleet of ShuffleShards")
 
-    def set_nodes(self, nodes: Any) -> NoReturn:
+    def set_nodes(self, nodes: object) -> NoReturn:
         """Refuse the change, with `MisuseError`. Change the nodes of the fleet instead."""
         raise MisuseError("a subset never changes; change the nodes of the fleet of ShuffleShards")
 
@@ -146,7 +150,7 @@ class Overlap:
 class _Fleet:
     """One table of the fleet, with the kernel's state for it and the subsets that were made."""
 
-    def __init__(self, table: Any, hasher: tuple[int, int, int], spread: str) -> None:
+    def __init__(self, table: Placer, hasher: tuple[int, int, int], spread: str) -> None:
         self.table, self.nodes = table, tuple(table.nodes)
         self.names: tuple[str, ...] = tuple(table.names)
         self.subsets: dict[tuple[int, int], Subset] = {}
@@ -282,7 +286,7 @@ class ShuffleShards:
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_latest": None}
 
-    def _now(self, table: Any, size: int | None) -> tuple[_Fleet, int]:
+    def _now(self, table: Placer, size: int | None) -> tuple[_Fleet, int]:
         """The state for a table of the fleet, and the number of nodes of a subset in it."""
         now = self._latest
         if now is None or now.table is not table:
@@ -298,7 +302,7 @@ class ShuffleShards:
                     warnings.warn(message, SmallZoneWarning, stacklevel=3)
         return now, size
 
-    def _order(self, table: Any, tenant: Key, key: Key, size: int | None) -> list[str]:
+    def _order(self, table: Placer, tenant: Key, key: Key, size: int | None) -> list[str]:
         """The names of the tenant's nodes in this table, in the order of the key's replicas."""
         now, size = self._now(table, size)
         return [now.names[at] for at in now.state.order(tenant, key, size)]
@@ -383,7 +387,7 @@ class ShuffleShards:
         flags = None
         if exclude is not None:
             flags = np.zeros(len(now.names), np.uint8)
-            flags[list(positions_of(self._fleet, now.table, names_in(exclude)))] = 1
+            flags[list(positions_of(now.table, names_in(exclude)))] = 1
         of_tenants, of_keys = self._hashes(tenants, threads), self._hashes(keys, threads)
         if len(of_tenants) != len(of_keys):
             raise ColumnError(f"there are {len(of_tenants)} tenants, but {len(of_keys)} keys")
@@ -422,7 +426,7 @@ class ShuffleShards:
 
 
 def _subsets(
-    now: _Fleet, hashes: NDArray[np.uint64], size: int, out: Any, threads: int
+    now: _Fleet, hashes: NDArray[np.uint64], size: int, out: NDArray[np.uint32] | None, threads: int
 ) -> NDArray[np.uint32]:
     def kernel(column: Column, found: NDArray[np.uint32], lo: int, hi: int) -> None:
         now.state.subsets(hashes[lo:hi], found[lo:hi])

@@ -36,7 +36,8 @@ from ringleader.errors import (
 )
 from ringleader.keys import Key, KeyColumn, compute
 from ringleader.placement import foreign, saved
-from ringleader.placement.bases import CopyMixin
+from ringleader.placement.bases import CopyMixin, Placer
+from ringleader.placement.exclusion import Excluding, Skipping
 from ringleader.placement.located import (
     check_owners_only,
     checked_names,
@@ -101,8 +102,8 @@ class RedisSlots(CopyMixin, PlacerLocator):
         LimitError: more than 16384 nodes.
     """
 
+    _int_key: foreign.IntKeys
     __hash__: ClassVar[None]  # type: ignore[assignment]
-    _rehashes = True
 
     def __init__(
         self,
@@ -296,6 +297,9 @@ class RedisSlots(CopyMixin, PlacerLocator):
         return f"<{heading(self, self.table.names)}{foreign.described(self.int_keys)}>"
 
     # --- changes --------------------------------------------------------------------------------
+
+    def _excluding(self, table: Placer) -> Excluding:
+        return Skipping(table, rehashes=True)
 
     def _settle(self, members: Sequence[Node], owners: Owners) -> None:
         """Publish this table. `owners` is empty if no node has slots."""

@@ -22,7 +22,11 @@ if TYPE_CHECKING:
 
     from ringleader import keys as columns
     from ringleader.placement import owners
+
+    State: typing.TypeAlias = kernels.placer.State
+    Watcher: typing.TypeAlias = kernels.snapshot.Watcher
 else:
+    State = Watcher = object  # only the type checker has these protocols
     typing, np, npt = LazyModule("typing"), LazyModule("numpy"), LazyModule("numpy.typing")
     columns, owners = LazyModule("ringleader.keys"), LazyModule("ringleader.placement.owners")
 
@@ -49,14 +53,14 @@ class Snapshot(kernels.snapshot.SnapshotBase):
 
     def __init__(
         self,
-        table: typing.Any = None,
+        table: State | None = None,
         names: Sequence[str] | None = None,
         int_keys: str | None = None,
-        watcher: typing.Any = None,
+        watcher: Watcher | None = None,
     ) -> None:
-        # `names` is immutable, and may make its items on demand. `watcher` is the `IntKeys` of a
-        # locator that warns of int keys.
-        if names is None:
+        # It takes only the state of a table, and so keeps none of its caches alive. `names` is
+        # immutable, and may make its items on demand. `watcher` warns of int keys.
+        if table is None or names is None:
             raise NodeTypeError("a Snapshot is not constructed; call snapshot() on a locator")
         super().__init__(table, names, int_keys, watcher)
 
@@ -89,12 +93,12 @@ class Snapshot(kernels.snapshot.SnapshotBase):
 
         On free-threaded Python, threads with a copy each never count references to one object.
         """
-        return Snapshot(self._table, self._names, self._int_keys, self._watcher)
+        return Snapshot(self._state, self._names, self._int_keys, self._watcher)
 
     def __copy__(self) -> Snapshot:
         return self.copy()
 
-    def __deepcopy__(self, memo: dict[int, typing.Any]) -> Snapshot:
+    def __deepcopy__(self, memo: dict[int, object]) -> Snapshot:
         return self.copy()
 
     def __reduce__(self) -> typing.NoReturn:

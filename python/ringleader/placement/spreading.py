@@ -67,10 +67,12 @@ class Circle:
         # 16-bit numbers get a radix sort, which is five times as fast.
         narrow = self.owners.astype(np.uint16) if len(nodes) <= 1 << 16 else self.owners
         grouped = self.tokens[np.argsort(narrow, kind="stable")]
-        table = kernels.ring.Table(0, 0, 0, tuple(nodes), counts, grouped)
+        names = tuple([node.name for node in nodes])
+        state = kernels.ring.State(0, 0, 0, names, counts, grouped)
+        table = kernels.placer.Placer(state, tuple(nodes), names)
         rule = policy.rule(nodes, (counts > 0).tolist())
-        made = kernels.replicas.RingReplicas(table, rule, limits.SUCCESSORS_BYTES_MAX)
-        self.rows = made.rows(table)
+        made = kernels.replicas.Chooser(table, rule, limits.SUCCESSORS_BYTES_MAX)
+        self.rows = made.rows()
         sizes = self.tokens - np.roll(self.tokens, 1)
         self.sizes = (sizes >> np.uint64(SHIFT)).astype(np.int64)
         total = np.zeros(len(nodes))

@@ -30,6 +30,7 @@ from ringleader.errors import (
 )
 from ringleader.keys import Key, KeyColumn, key_bytes
 from ringleader.placement import saved
+from ringleader.placement.bases import RingPlacer
 from ringleader.placement.located import (
     checked_names,
     found_position,
@@ -271,13 +272,18 @@ class TokenRing(PointRing):
             given = np.array([_checked_token(token) for token in items], np.int64)
         return self._at(self.table, given, n)
 
-    def _at(self, table: Any, tokens: Any, n: int | Replicas) -> NDArray[np.uint32]:
-        key = ("tokens", n if isinstance(n, Replicas) else table.check_wanted(n))
-        rows = table.policies.get(key)
+    def _at(
+        self,
+        table: RingPlacer,
+        tokens: int | NDArray[np.int64],
+        n: int | Replicas,
+    ) -> NDArray[np.uint32]:
+        key = n if isinstance(n, Replicas) else table.check_wanted(n)
+        rows = table.token_rows.get(key)
         if rows is None:
             ranges = self._ranges(table, n)
             rows = _Rows((ranges.ends ^ FLIP).view(np.int64), ranges.owners)
-            remember(table, key, rows)
+            remember(table, table.token_rows, key, rows)
         found: NDArray[np.uint32] = rows.owners[rows.ends.searchsorted(tokens) % len(rows.ends)]
         return found
 
@@ -328,7 +334,8 @@ class TokenRing(PointRing):
 
     def __repr__(self) -> str:
         table = self.table
-        return f"<{heading(self, table.names)}, {table.point_count} tokens, vnodes={self._vnodes}>"
+        count = table.state.point_count
+        return f"<{heading(self, table.names)}, {count} tokens, vnodes={self._vnodes}>"
 
     # --- changes --------------------------------------------------------------------------------
 
@@ -428,7 +435,7 @@ class TokenRing(PointRing):
         clone._changing = forks.Lock()
         with self._changing:
             clone._vnodes, clone._given = self._vnodes, self._given
-            clone._share(self)
+            clone._publish(self.table)
         return clone
 
     def to_bytes(self) -> bytes:
