@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import itertools
 import math
-import socket
-import threading
 from contextlib import nullcontext
 from functools import partial
 
@@ -13,7 +11,7 @@ import pytest
 from services.locks.lone import Client, Lone
 
 from ringleader import errors
-from ringleader.locks import options, wire
+from ringleader.locks import options
 from ringleader.locks.protocol import lock, znodes
 from ringleader.locks.protocol.election import Candidate
 from ringleader.locks.protocol.session import Session
@@ -413,39 +411,3 @@ def test_a_candidate_whose_claim_is_deleted_stands_again(world):
     world.run(znodes.delete(session, f"/lock/{world.names()[1].decode()}", None))
     holder.withdraw()
     assert world.run(steps).remaining_s
-
-
-# --- names --------------------------------------------------------------------------------------
-
-
-def test_each_address_of_a_name_gets_its_turn_and_outlasts_a_failure_of_dns(world, monkeypatch):
-    answers, is_up = ["192.0.2.1", "192.0.2.2", "192.0.2.3"], threading.Event()
-
-    def resolve(name, port, **hints):
-        is_up.wait()
-        if not answers:
-            raise socket.gaierror("no such name")
-        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (each, port)) for each in answers]
-
-    def chosen(count):
-        """Nothing is dialed."""
-        for _ in range(count):
-            lookup, _ = servers.look_up(attempt := servers.next())
-            if is_up.is_set():
-                lookup.exception()
-            yield servers.address(attempt)[0]
-
-    monkeypatch.setattr(socket, "getaddrinfo", resolve)
-    servers = wire.Servers(world.start(options.checked("cell.test", 6, 45, None, None)))
-    with pytest.raises(TimeoutError, match="lookup"):
-        next(chosen(1))
-    is_up.set()
-    first = [*chosen(3)]
-    assert sorted(first) == answers
-    answers.clear()
-    assert [*chosen(3)] == first
-    is_up.clear()
-    assert [*chosen(3)] == first
-    answers.append("192.0.2.4")
-    is_up.set()
-    assert [*chosen(2)] == answers * 2

@@ -6,7 +6,6 @@ import math
 import socket
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from random import Random
 from typing import Any
@@ -16,7 +15,7 @@ from cluster.processes import wait_until
 
 from ringleader import errors, locks
 from ringleader.cli.locks.options import Connector
-from ringleader.locks import jute, options, wire
+from ringleader.locks import _dialer, jute, options, wire
 from ringleader.locks.jute import INT, Op, Reader, Xid
 from ringleader.locks.protocol import session, watch
 
@@ -53,6 +52,9 @@ class Server:
                 self.peer, answer = peer, self._welcome
                 peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 while (head := file.read(4)) and not self.is_down:
+                    if head == b"srvr":
+                        peer.sendall(b"Mode: standalone\n")
+                        break
                     peer.sendall(answer(Reader(file.read(*INT.unpack(head)))))
                     answer = self._answer
 
@@ -192,17 +194,11 @@ def test_a_session_outlives_a_shortage_of_threads(
     assert (bool(held), threading.Thread.start) == (True, start)
 
 
-def test_a_command_that_may_not_wait_gets_past_a_silent_server(
-    server: Server, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(wire.Servers, "_shuffled", lambda self, hosts: hosts)
-    with socket.create_server(("127.0.0.1", 0)) as silent, ThreadPoolExecutor() as pool:
+def test_a_command_that_may_not_wait_gets_past_a_silent_server(server: Server) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
         hosts = f"127.0.0.1:{silent.getsockname()[1]},{server.host}"
-        connecting = pool.submit(Connector(hosts, 60, None, None), wait=0)
-        with silent.accept()[0] as peer:
-            peer.recv(1)
-            server.now_s += 10.5
-            connecting.result().close()
+        with Connector(hosts, 60, None, None)(wait=0) as cell:
+            assert cell.state == "safe"
 
 
 def test_a_cache_is_empty_once_trust_has_lapsed(server: Server, cell: locks.Cell) -> None:
@@ -272,8 +268,7 @@ def test_a_frame_of_a_wrong_size(server: Server, cell: locks.Cell, size: int) ->
 
 @pytest.mark.ci
 def test_damaged_replies(server: Server, cell: locks.Cell, monkeypatch: pytest.MonkeyPatch) -> None:
-    attempt = wire.Servers.next
-    monkeypatch.setattr(wire.Servers, "next", lambda self: attempt(self)._replace(pause_s=0))
+    monkeypatch.setattr(_dialer, "_PAUSE_S", 0)
     random, config = Random(1), cell.cache("/a")
 
     def damaged(frame: bytes) -> bytes:

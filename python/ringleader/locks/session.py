@@ -1,8 +1,8 @@
 """Runs a `protocol.session.Session` with threads.
 
 Callers write to the socket themselves.  The session's own thread reads, pings and reconnects.  It
-runs no code of users, and leaves lookups and dialing to short-lived threads, so that nothing can
-keep it from reporting a lost lock in time.
+runs no code of users, and leaves lookups, probes and dialing to short-lived threads, so that
+nothing can keep it from reporting a lost lock in time.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import ssl
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import AbstractContextManager, closing, suppress
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from threading import Lock, RLock, Thread, current_thread
 from typing import Any, TypeVar, cast
@@ -25,10 +25,11 @@ from ringleader._internal import descriptors
 from ringleader._internal.threads import block_sigpipe, sigpipe_kills, start_thread
 from ringleader.errors import SessionLost
 from ringleader.locks import wire
-from ringleader.locks.options import Host, Options
+from ringleader.locks._dialer import PROBE, PROBE_REPLY_BYTES_MAX, Answer, Dialer
+from ringleader.locks._names import Server
+from ringleader.locks.options import Options
 from ringleader.locks.protocol.session import ANSWER_S_MIN, CLEANUP_S, Session, log
 from ringleader.locks.protocol.steps import Steps
-from ringleader.locks.wire import Attempt, Servers
 
 _T = TypeVar("_T")
 _NOT_NOW = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
@@ -90,8 +91,8 @@ def interrupts(session: Session) -> bool:
 
 
 class _Connector:
-    """The `Transport` of a session, and its thread.  The mutex also guards the socket, because
-    TLS allows one thread at a time."""
+    """The `Transport` and the `Network` of a session, and its thread.  The mutex also guards the
+    socket, because TLS allows one thread at a time."""
 
     def __init__(self, options: Options, mutex: AbstractContextManager[object]) -> None:
         self.mutex = mutex
@@ -110,7 +111,7 @@ class _Connector:
         if current_thread() is self.thread or not sigpipe_kills():
             self._flush()
         if self._unsent:
-            self._wake()
+            self.wake()
 
     def abort(self) -> None:
         self._unsent.clear()
@@ -120,7 +121,7 @@ class _Connector:
                 socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
 
     def stop(self) -> None:
-        self._wake()
+        self.wake()
 
     def call_back(self, take: Callable[[], Callable[[], object] | None]) -> None:
         def call_all() -> None:
@@ -140,8 +141,7 @@ class _Connector:
         session, self.mutex = self.session, RLock()
         session.safe_until, session.claims, session.subscribers = 0.0, {}, []
         session.ended = SessionLost, "the session belongs to the parent process: connect after fork"
-        for each in filter(None, (self._wake_reader, self._wake_writer, self._socket)):
-            each.close()
+        self._close_sockets()
 
     def _flush(self) -> None:
         """Send what the socket takes.  The thread notices a failure when it reads."""
@@ -153,84 +153,86 @@ class _Connector:
         except OSError:
             self.abort()
 
-    def _wake(self, _: object = None) -> None:
+    # --- for the dialer -------------------------------------------------------------------------
+
+    def probe(self, server: Server, wait_s: float) -> Future[Answer]:
+        return self._in_thread(partial(_probe, server, wait_s, self.session.options.tls))
+
+    def connect(self, server: Server, wait_s: float) -> Future[None]:
+        def attach() -> None:
+            connected = _connect(server, wait_s, self.session.options.tls)
+            connected.setblocking(False)
+            with self.mutex:
+                if self.session.ended:
+                    connected.close()
+                else:
+                    self._socket, self._unsent = connected, bytearray()
+                    self.session.connection_made(str(server), wait_s)
+
+        return self._in_thread(attach)
+
+    def wake(self) -> None:
         with self.mutex, suppress(OSError):
             self._wake_writer.send(b"!")
+
+    def _in_thread(self, work: Callable[[], _T]) -> Future[_T]:
+        future = start_thread(work, "ringleader.locks dialing")
+        future.add_done_callback(lambda _: self.wake())
+        return future
 
     # --- the thread -----------------------------------------------------------------------------
 
     def _run(self) -> None:
         block_sigpipe()
-        session = self.session
         try:
-            servers = Servers(session)
-            while not session.ended:
-                attempt = servers.next()
-                try:
-                    connected = self._dial(servers, attempt)
-                except (OSError, ValueError) as error:
-                    session.connection_failed(str(attempt), error)
-                else:
-                    self._serve(connected, attempt)
+            with descriptors.Selector() as selector:
+                self._serve(selector)
         finally:
             with self.mutex:
-                session.end(SessionLost, "the session's thread has failed")
-                self._wake_reader.close()
-                self._wake_writer.close()
+                self.session.end(SessionLost, "the session's thread has failed")
+                self._close_sockets()
             _running.discard(self)
 
-    def _dial(self, servers: Servers, attempt: Attempt) -> socket.socket:
-        self._wait(Future(), attempt.pause_s)
-        if not self.session.ended and (lookup := servers.look_up(attempt)):
-            self._wait(*lookup)
-        self.session.require_alive()
-        address, tls = servers.address(attempt), self.session.options.tls
-        dialing = start_thread(partial(_connect, address, attempt, tls), "ringleader.locks dialing")
-        self._wait(dialing, math.inf)
-        if self.session.ended:
-            dialing.add_done_callback(_close_unused)
-        self.session.require_alive()
-        return dialing.result()
-
-    def _wait(self, future: Future[Any], seconds: float) -> None:
-        """Wait for a future or for the end of the session, and keep the session's timers going."""
-        session, until_s = self.session, time.monotonic() + seconds
-        future.add_done_callback(self._wake)
-        while not (future.done() or session.ended) and (left_s := until_s - time.monotonic()) > 0:
+    def _serve(self, selector: selectors.BaseSelector) -> None:
+        """Read, write and keep the timers going until the session ends."""
+        session, dialer = self.session, Dialer(self.session, self)
+        wake = selector.register(self._wake_reader, selectors.EVENT_READ)
+        sleep_s, watched = 0.0, 0
+        while True:
+            ready = selector.select(sleep_s)
             with self.mutex:
-                sleep_s = min(left_s, session.tick(), wire.SLEEP_S_MAX)
-            self._wake_reader.settimeout(sleep_s)
-            with suppress(TimeoutError, BlockingIOError):
-                self._wake_reader.recv(1024)
-
-    def _serve(self, connected: socket.socket, attempt: Attempt) -> None:
-        """Use a connection until it fails, or the session ends."""
-        session, selector, wanted = self.session, descriptors.Selector(), selectors.EVENT_READ
-        with closing(connected):
-            selector.register(connected, wanted)
-            wake = selector.register(self._wake_reader, wanted)
-            with self.mutex:
+                for key, _ in ready:
+                    if key is wake:
+                        self._wake_reader.recv(1024)
+                    elif self._socket:
+                        self._receive(self._socket)
                 if session.ended:
                     return
-                self._socket, self._unsent = connected, bytearray()
-                session.connection_made(str(attempt), attempt.wait_s)
-            sleep_s = 0.0
-            while True:
-                ready = selector.select(sleep_s)
-                with self.mutex:
-                    for key, _ in ready:
-                        if key is wake:
-                            self._wake_reader.recv(1024)
-                        else:
-                            self._receive(connected)
-                    sleep_s = min(session.tick(), wire.SLEEP_S_MAX)
-                    if not session.is_connected:
-                        self._socket = None
-                        return
-                    self._flush()
-                    events = selectors.EVENT_READ | (selectors.EVENT_WRITE if self._unsent else 0)
-                    if events != wanted:
-                        selector.modify(connected, wanted := events)
+                sleep_s = min(session.tick(), dialer.tick(), wire.SLEEP_S_MAX)
+                watched = self._watch_socket(selector, watched)
+
+    def _watch_socket(self, selector: selectors.BaseSelector, watched: int) -> int:
+        """Send what is unsent, or close a socket that the session has given up.
+
+        `watched` and the result are the events of the socket for which the selector waits.
+        """
+        if not (connected := self._socket):
+            return 0
+        if not self.session.is_connected:
+            if watched:
+                selector.unregister(connected)
+            connected.close()
+            self._socket = None
+            return 0
+        self._flush()
+        events = selectors.EVENT_READ | (selectors.EVENT_WRITE if self._unsent else 0)
+        if events != watched:
+            (selector.modify if watched else selector.register)(connected, events)
+        return events
+
+    def _close_sockets(self) -> None:
+        for each in filter(None, (self._wake_reader, self._wake_writer, self._socket)):
+            each.close()
 
     def _receive(self, connected: socket.socket) -> None:
         try:
@@ -246,22 +248,22 @@ class _Connector:
             self.session.connection_lost("the connection was closed")
 
 
-def _connect(address: Host, attempt: Attempt, tls: ssl.SSLContext | None) -> socket.socket:
-    connected = socket.create_connection(address, attempt.wait_s)
+def _connect(server: Server, wait_s: float, tls: ssl.SSLContext | None) -> socket.socket:
+    block_sigpipe()
+    connected = socket.create_connection(server.address, wait_s)
     try:
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if tls:
-            connected = tls.wrap_socket(connected, server_hostname=attempt.host[0])
-        connected.setblocking(False)
+        return tls.wrap_socket(connected, server_hostname=server.host[0]) if tls else connected
     except BaseException:
         connected.close()
         raise
-    return connected
 
 
-def _close_unused(dialing: Future[socket.socket]) -> None:
-    if not dialing.exception():
-        dialing.result().close()
+def _probe(server: Server, wait_s: float, tls: ssl.SSLContext | None) -> Answer:
+    with _connect(server, wait_s, tls) as connected:
+        asked_s = time.monotonic()
+        connected.sendall(PROBE)
+        return Answer(connected.recv(PROBE_REPLY_BYTES_MAX), time.monotonic() - asked_s)
 
 
 _running: set[_Connector] = set()

@@ -15,8 +15,8 @@ from ringleader import locks
 from ringleader.cli.client_tls import Trust
 from ringleader.cli.cluster.options import config_option, dir_option, find_cluster
 from ringleader.cli.extras import needed
+from ringleader.locks._dialer import connect_s
 from ringleader.locks.options import parse_hosts
-from ringleader.locks.wire import round_s
 
 _UNITS = {"ms": 0.001, "s": 1, "": 1, "m": 60, "h": 3600}
 
@@ -34,7 +34,8 @@ class Connector(NamedTuple):
         """Open a session. A short `wait` ends the attempts to connect early, but not before each
         server was tried once. Without `chroot`, a path after the hosts is ignored."""
         if wait is not None:
-            wait = min(self.timeout, max(wait, round_s(parse_hosts(self.hosts)[0], self.timeout)))
+            least_s = connect_s(parse_hosts(self.hosts)[0], self.timeout)
+            wait = min(self.timeout, max(wait, least_s))
         return locks.connect(
             self.hosts if chroot else self.hosts.partition("/")[0],
             timeout=self.timeout,

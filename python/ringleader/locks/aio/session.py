@@ -8,16 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Callable
-from contextlib import closing, nullcontext
+import time
+from collections.abc import Callable, Coroutine
+from contextlib import closing, nullcontext, suppress
 from functools import partial
 from typing import TypeVar, cast
 
 from ringleader.locks import wire
+from ringleader.locks._dialer import PROBE, PROBE_REPLY_BYTES_MAX, Answer, Dialer
+from ringleader.locks._names import Server
 from ringleader.locks.options import Options
 from ringleader.locks.protocol.session import Session, log
 from ringleader.locks.protocol.steps import Steps
-from ringleader.locks.wire import Attempt, Servers
 
 _T = TypeVar("_T")
 
@@ -54,18 +56,18 @@ def start(options: Options) -> Session:
 
 
 class _Connector:
-    """The `Transport` of a session."""
+    """The `Transport` and the `Network` of a session."""
 
     mutex = nullcontext()
 
     def __init__(self, options: Options) -> None:
         self._loop = asyncio.get_running_loop()
         self.session = Session(options, self, wire.now)
-        self._servers = Servers(self.session)
+        self._dialer = Dialer(self.session, self)
         self._connection: _Connection | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._dialing: asyncio.Task[None] | None = None
         #: The loop itself refers to tasks only weakly.
+        self._dialing: set[asyncio.Task[object]] = set()
         self._calling: set[asyncio.Task[None]] = set()
         self._tick()
 
@@ -81,8 +83,8 @@ class _Connector:
         self.abort()
         if self._timer:
             self._timer.cancel()
-        if self._dialing:
-            self._dialing.cancel()
+        for task in self._dialing:
+            task.cancel()
 
     def call_back(self, take: Callable[[], Callable[[], object] | None]) -> None:
         async def call_all() -> None:
@@ -102,14 +104,61 @@ class _Connector:
         self._calling.add(task)
         task.add_done_callback(self._calling.discard)
 
+    # --- for the dialer -------------------------------------------------------------------------
+
+    def probe(self, server: Server, wait_s: float) -> asyncio.Task[Answer]:
+        async def ask() -> Answer:
+            probe = _Probe(self._loop.create_future())
+            transport = await self._open(probe, server, wait_s)
+            try:
+                async with asyncio.timeout(wait_s):
+                    return await probe.answer
+            finally:
+                transport.abort()
+
+        return self._in_task(ask())
+
+    def connect(self, server: Server, wait_s: float) -> asyncio.Task[None]:
+        async def attach() -> None:
+            await self._open(_Connection(self, server, wait_s), server, wait_s)
+
+        return self._in_task(attach())
+
+    def wake(self) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._tick)
+
+    async def _open(
+        self, protocol: asyncio.Protocol, server: Server, wait_s: float
+    ) -> asyncio.Transport:
+        tls = self.session.options.tls
+        name = server.host[0] if tls else None
+        async with asyncio.timeout(wait_s * (2 if tls else 1)):
+            transport, _ = await self._loop.create_connection(
+                lambda: protocol, *server.address, ssl=tls, server_hostname=name
+            )
+        return transport
+
+    def _in_task(self, work: Coroutine[object, object, _T]) -> asyncio.Task[_T]:
+        task = self._loop.create_task(work, name="ringleader.locks")
+        self._dialing.add(task)
+        task.add_done_callback(self._on_dialed)
+        return task
+
+    def _on_dialed(self, task: asyncio.Task[object]) -> None:
+        self._dialing.discard(task)
+        if not task.cancelled():  # else the loop may be ending: the next timer dials again
+            task.exception()  # or the loop would log the error of a probe that nobody waits for
+            self._tick()
+
     # --- connections ----------------------------------------------------------------------------
 
-    def on_made(self, connection: _Connection, attempt: Attempt) -> None:
-        if self.session.ended or self._connection:
+    def on_made(self, connection: _Connection, server: Server, wait_s: float) -> None:
+        if self.session.ended or self.session.is_connected:
             connection.transport.abort()
         else:
             self._connection = connection
-            self.session.connection_made(str(attempt), attempt.wait_s)
+            self.session.connection_made(str(server), wait_s)
             self._tick()
 
     def on_data(self, connection: _Connection, data: bytes) -> None:
@@ -126,56 +175,43 @@ class _Connector:
     def _tick(self) -> None:
         if self.session.ended:
             return
-        at_s = self._loop.time() + min(self.session.tick(), wire.SLEEP_S_MAX)
+        at_s = self._loop.time() + min(self.session.tick(), self._dialer.tick(), wire.SLEEP_S_MAX)
         if self._timer is None or at_s < self._timer.when():
             if self._timer:
                 self._timer.cancel()
             self._timer = self._loop.call_at(at_s, self._on_timer)
-        if self._connection is None and self._dialing is None:
-            self._dialing = self._loop.create_task(self._dial(), name="ringleader.locks")
-            self._dialing.add_done_callback(self._on_dialed)
 
     def _on_timer(self) -> None:
         self._timer = None
         self._tick()
 
-    def _on_dialed(self, dialing: asyncio.Task[None]) -> None:
-        self._dialing = None
-        if not dialing.cancelled():  # else the loop may be ending: the next timer dials again
-            dialing.result()
-            self._tick()
 
-    async def _dial(self) -> None:
-        servers, tls = self._servers, self.session.options.tls
-        attempt = servers.next()
-        await asyncio.sleep(attempt.pause_s)
-        try:
-            if lookup := servers.look_up(attempt):
-                looking = asyncio.wrap_future(lookup[0])
-                try:
-                    await asyncio.wait([looking], timeout=lookup[1])
-                finally:
-                    looking.cancel()  # `address` raises its error, if that matters
-            async with asyncio.timeout(attempt.wait_s * (2 if tls else 1)):
-                await self._loop.create_connection(
-                    partial(_Connection, self, attempt),
-                    *servers.address(attempt),
-                    ssl=tls,
-                    server_hostname=attempt.host[0] if tls else None,
-                )
-        except (OSError, ValueError) as error:
-            self.session.connection_failed(str(attempt), str(error) or "timed out")
+class _Probe(asyncio.Protocol):
+    def __init__(self, answer: asyncio.Future[Answer]) -> None:
+        self.answer, self._asked_s = answer, 0.0
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._asked_s = time.monotonic()
+        cast("asyncio.Transport", transport).write(PROBE)
+
+    def data_received(self, data: bytes) -> None:
+        if not self.answer.done():
+            took_s = time.monotonic() - self._asked_s
+            self.answer.set_result(Answer(data[:PROBE_REPLY_BYTES_MAX], took_s))
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self.data_received(b"")
 
 
 class _Connection(asyncio.Protocol):
     transport: asyncio.Transport
 
-    def __init__(self, connector: _Connector, attempt: Attempt) -> None:
-        self._connector, self._attempt = connector, attempt
+    def __init__(self, connector: _Connector, server: Server, wait_s: float) -> None:
+        self._connector, self._server, self._wait_s = connector, server, wait_s
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
-        self._connector.on_made(self, self._attempt)
+        self._connector.on_made(self, self._server, self._wait_s)
 
     def data_received(self, data: bytes) -> None:
         self._connector.on_data(self, data)

@@ -121,7 +121,8 @@ class Session:
     claims       those that hold, by their paths.
     learned      the servers that the cell has moved to.
     next_pong    set when the next ping is answered.
-    trouble      why the last connection failed.
+    failure      why the last connection failed: a `TimeoutError` if its server was silent.
+    trouble      the same with the name of the server, for messages.
     """
 
     def __init__(self, options: Options, transport: Transport, now: Callable[[], float]) -> None:
@@ -136,6 +137,7 @@ class Session:
         self.subscribers: list[Subscriber] = []
         self.learned: list[Host] = []
         self.next_pong = Signal()
+        self.failure: object = None
         self.trouble = "no reply"
         #: Whether there is a connection, and whether its server has accepted the session.
         self.is_connected = self.is_attached = False
@@ -159,6 +161,11 @@ class Session:
         if self.ended:
             return "lost"
         return "safe" if self.now() < self.safe_until else "jeopardy"
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the connection works, and no request or ping waits for its reply."""
+        return self.is_attached and not self._calls and self._answer_by == math.inf
 
     def path(self, given: str) -> bytes:
         """The server's path for a user's path."""
@@ -353,7 +360,7 @@ class Session:
         self.transport.write(jute.buffer(hello + jute.buffer(self._secret) + b"\0"))
 
     def connection_failed(self, server: str, why: object) -> None:
-        self.trouble = f"{server}: {why}"
+        self.failure, self.trouble = why, f"{server}: {str(why) or 'timed out'}"
         log.info("session %#x: %s", self.id, self.trouble)
 
     def connection_lost(self, why: object) -> None:
@@ -386,7 +393,7 @@ class Session:
         now_s = self.now()
         self.check_clock()
         if now_s >= self._answer_by:
-            self.connection_lost("no reply")
+            self.connection_lost(TimeoutError("no reply"))
         times = [self._ping(now_s), self._answer_by]
         times += [at_s for at_s in (self.safe_until, self.lost_at) if at_s > now_s]
         for at_s, call in [*self._timers]:

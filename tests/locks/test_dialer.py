@@ -1,0 +1,217 @@
+"""Which server a session uses, on a network and a clock that the test makes up."""
+
+from __future__ import annotations
+
+import math
+import socket
+import threading
+from collections import Counter
+from concurrent.futures import Future
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+
+from ringleader.locks import _dialer, jute, options
+from ringleader.locks._dialer import Answer, Dialer
+from ringleader.locks._names import Names
+from ringleader.locks.jute import Op, Xid
+from ringleader.locks.protocol.calls import NO_WATCH, Call
+from ringleader.locks.protocol.session import Session
+
+WELCOME = jute.buffer(jute.CONNECTED.pack(0, 10_000, 7) + jute.buffer(bytes(16)))
+EU, US, AP = (1, 2, 3), (4, 5, 6), (7, 8, 9)
+ROUND_TRIPS_S = dict.fromkeys(EU, 0.001) | dict.fromkeys(US, 0.08) | dict.fromkeys(AP, 0.18)
+
+
+class Network:
+    """Nine servers, named by their ports.  `states` has those that do not serve.
+
+    A server is "dead", "silent" or "read-only", or it answers probes but "refuses" sessions.
+    """
+
+    mutex = nullcontext()
+
+    def __init__(self, monkeypatch, states=()):
+        self.now_s, self.states, self.events = 1000.0, dict(states), []
+        self.port, self.probed, self.dialed = None, [], []
+        monkeypatch.setattr(_dialer, "time", SimpleNamespace(monotonic=lambda: self.now_s))
+        hosts = [f"127.0.0.1:{port}" for port in ROUND_TRIPS_S]
+        self.session = Session(options.checked(hosts, 10, 45, None, None), self, lambda: self.now_s)
+        self.dialer = Dialer(self.session, self)
+
+    def run(self, seconds, until=bool):
+        """Returns the time that has passed."""
+        began_s = self.now_s
+        while not until() and self.now_s < began_s + seconds:
+            due_s = self.now_s + min(self.session.tick(), self.dialer.tick(), 1) + 1e-9
+            self.events.sort(key=lambda event: event[0])
+            if self.events and self.events[0][0] <= due_s:
+                self.now_s, happen = self.events.pop(0)
+                happen()
+            else:
+                self.now_s = due_s
+        return self.now_s - began_s
+
+    def attached(self):
+        return self.run(60, lambda: self.session.is_attached)
+
+    def fail(self, state, *ports):
+        self.states |= dict.fromkeys(ports, state)
+        if self.port in ports and state != "silent":
+            self.session.connection_lost("the connection was closed")
+
+    def _reach(self, port, wait_s, result):
+        future, state = Future(), self.states.get(port)
+        error = {"dead": ConnectionRefusedError("refused"), "silent": TimeoutError()}.get(state)
+        self._after(
+            wait_s if state == "silent" else 2 * ROUND_TRIPS_S[port],
+            lambda: future.set_exception(error) if error else future.set_result(result()),
+        )
+        return future
+
+    def _after(self, seconds, happen):
+        self.events.append((self.now_s + seconds, happen))
+
+    def probe(self, server, wait_s):
+        self.probed.append(port := server.address[1])
+        mode = b"read-only" if self.states.get(port) == "read-only" else b"follower"
+        return self._reach(port, wait_s, lambda: Answer(b"Mode: " + mode, ROUND_TRIPS_S[port]))
+
+    def connect(self, server, wait_s):
+        def made():
+            self.port = port
+            self.session.connection_made(str(server), wait_s)
+
+        self.dialed.append(port := server.address[1])
+        return self._reach(port, wait_s, made)
+
+    def write(self, data):
+        """Answers the connect request and pings, but no calls."""
+        port, session, state = self.port, self.session, self.states.get(self.port)
+        is_ping = data[4:] == jute.REQUEST.pack(Xid.PING, Op.PING)
+        if state in ("refuses", "read-only"):
+            self._after(0, lambda: session.connection_lost("closed"))
+        elif not state and (is_ping or not session.is_attached):
+            reply = jute.reply(Xid.PING, 1) if is_ping else WELCOME
+            self._after(ROUND_TRIPS_S[port], lambda: session.data_received(reply))
+
+    def abort(self):
+        self.port = None
+
+    def wake(self):
+        pass
+
+
+def test_sessions_spread_over_the_nearest_servers(monkeypatch):
+    chosen = Counter()
+    for _ in range(90):
+        network = Network(monkeypatch)
+        assert network.attached() < 0.03
+        chosen[network.port] += 1
+    assert sorted(chosen) == [*EU]
+
+
+@pytest.mark.parametrize("state", ["dead", "silent", "read-only"])
+def test_servers_that_do_not_serve_delay_nothing(monkeypatch, state):
+    network = Network(monkeypatch, dict.fromkeys([*EU, *AP, 4, 5], state))
+    assert network.attached() < 0.5
+    assert network.dialed == [6]
+
+
+def test_a_session_stays_safe_when_its_datacenter_falls_silent(monkeypatch):
+    network = Network(monkeypatch)
+    network.run(5)
+    network.fail("silent", *EU)
+    assert network.run(30, lambda: network.session.state != "safe") >= 30
+    assert network.port in US
+
+
+def test_the_death_of_a_node_costs_one_connection(monkeypatch):
+    network = Network(monkeypatch)
+    network.run(5)
+    network.probed.clear()
+    network.fail("dead", network.port)
+    assert network.attached() < 0.01
+    assert (network.port in EU, len(network.dialed), network.probed) == (True, 2, [])
+
+
+def test_a_silent_neighbour_of_a_dead_node_costs_one_wait(monkeypatch):
+    network = Network(monkeypatch)
+    network.run(5)
+    network.fail("silent", *EU)
+    network.fail("dead", network.port)
+    assert network.attached() < 10 / 6 + 0.6
+    assert network.port in US
+
+
+def test_near_servers_that_refuse_the_session_do_not_keep_it_from_others(monkeypatch):
+    network = Network(monkeypatch, dict.fromkeys(EU, "refuses"))
+    assert network.attached() < 1
+    assert network.port in US
+
+
+def test_the_only_server_that_answers_is_tried_again(monkeypatch):
+    network = Network(monkeypatch, dict.fromkeys(ROUND_TRIPS_S, "dead") | {1: "refuses"})
+    network.run(3)
+    assert "127.0.0.1:1: closed" in network.session.trouble
+    del network.states[1]
+    assert network.attached() < 1
+
+
+def test_a_near_session_never_probes_again(monkeypatch):
+    network = Network(monkeypatch)
+    network.run(600)
+    assert (len(network.probed), len(network.dialed)) == (9, 1)
+
+
+def test_a_distant_session_stays_where_it_is_if_no_server_is_nearer(monkeypatch):
+    network = Network(monkeypatch, dict.fromkeys(EU, "dead"))
+    network.run(600)
+    assert (len(network.probed) > 9, len(network.dialed)) == (True, 1)
+
+
+def test_a_session_returns_while_it_has_no_request_in_flight(monkeypatch):
+    network = Network(monkeypatch, dict.fromkeys(EU, "dead"))
+    network.attached()
+    network.states.clear()
+    network.session.send(call := Call(Op.EXISTS, b"/a", NO_WATCH))
+    network.run(400)
+    assert len(network.dialed) == 1
+    network.session.data_received(jute.reply(call.xid, 1))
+    assert network.run(math.inf, lambda: network.port in EU) < 121
+    network.run(600)
+    assert (len(network.dialed), network.session.state) == (2, "safe")
+
+
+def test_a_name_has_all_its_addresses_and_outlasts_a_failure_of_dns(monkeypatch):
+    answers, is_up = ["192.0.2.1", "192.0.2.2", "192.0.2.3"], threading.Event()
+    names, hosts = Names(lambda: None), [("cell.test", 2181)]
+
+    def resolve(name, port, **hints):
+        is_up.wait()
+        if not answers:
+            raise socket.gaierror("no such name")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (each, port)) for each in answers]
+
+    def addresses():
+        """Nothing is dialed."""
+        (lookup,) = names.look_up(hosts)
+        if is_up.is_set():
+            lookup.exception()
+        return [server.address[0] for server in names.servers(hosts)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    assert addresses() == []
+    assert "no reply" in names.failure(hosts[0])
+    is_up.set()
+    first = addresses()
+    assert first == answers
+    answers.clear()
+    assert addresses() == first
+    is_up.clear()
+    assert addresses() == first
+    answers.append("192.0.2.4")
+    is_up.set()
+    addresses()  # the lookup that hung may have seen no answer
+    assert addresses() == answers
