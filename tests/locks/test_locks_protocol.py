@@ -12,10 +12,12 @@ from services.locks.lone import Client, Lone
 
 from ringleader import errors
 from ringleader.locks import options
+from ringleader.locks.jute import Code, Op
 from ringleader.locks.protocol import lock, znodes
 from ringleader.locks.protocol.election import Candidate
 from ringleader.locks.protocol.session import Session
 from ringleader.locks.protocol.watch import Changes, StateChanges
+from ringleader.services.locks.commands import KeeperError
 
 STEP_S = 1 / 8
 
@@ -411,3 +413,69 @@ def test_a_candidate_whose_claim_is_deleted_stands_again(world):
     world.run(znodes.delete(session, f"/lock/{world.names()[1].decode()}", None))
     holder.withdraw()
     assert world.run(steps).remaining_s
+
+
+# --- waiters ------------------------------------------------------------------------------------
+
+
+def run_all(world, waiters, seconds):
+    until_s = world.lone.seconds + seconds
+    while world.lone.seconds < until_s:
+        for steps in waiters:
+            next(steps)
+        world.step()
+
+
+def test_a_waiter_lists_the_queue_only_when_its_turn_may_have_come(world, monkeypatch):
+    holder, session, listings = world.lock(world.connect()), world.connect(), []
+    send = session.send
+
+    def counted(*batch):
+        listings.extend(call for call in batch if call.op == Op.GET_CHILDREN)
+        send(*batch)
+
+    monkeypatch.setattr(session, "send", counted)
+    claims = [claim_on(session) for _ in range(10)]
+    waiters = [claim.acquire(math.inf) for claim in claims]
+    run_all(world, waiters, 13)
+    session.connection_lost("for the test")
+    run_all(world, waiters, 1)
+    assert (len(world.names()), len(listings)) == (11, 1)
+    for claim, steps in zip(claims, waiters, strict=True):
+        holder.withdraw()
+        world.run(steps)
+        assert [*session.claims.values()] == [holder := claim]
+    assert len(listings) == 11
+
+
+def test_a_waiter_behind_one_that_gives_up_waits_for_the_holder(world):
+    holder, session = world.lock(world.connect()), world.connect()
+    first, second = (claim_on(session).acquire(math.inf) for _ in range(2))
+    run_all(world, [first, second], 1)
+    first.close()
+    run_all(world, [second], 1)
+    assert not session.claims
+    holder.withdraw()
+    world.run(second)
+    assert len(session.claims) == 1
+
+
+def test_a_waiter_whose_watch_is_refused_still_gets_the_lock(world, monkeypatch):
+    def refuse(*arguments):
+        raise KeeperError(Code.BAD_ARGUMENTS)
+
+    holder, claim = world.lock(world.connect()), claim_on(world.connect())
+    monkeypatch.setattr(world.lone.cell.watches, "check_room", refuse)
+    run_all(world, [steps := claim.acquire(math.inf)], 1)
+    holder.withdraw()
+    began_s = world.lone.seconds
+    world.run(steps)
+    assert 4 < world.lone.seconds - began_s <= 6
+
+
+def test_a_waiter_gives_up_after_the_grace_period(world):
+    world.lock(world.connect())
+    session = world.connect(grace=8)
+    run_all(world, [steps := claim_on(session).acquire(math.inf)], 1)
+    session.transport.is_silent = True
+    assert 8 <= world.seconds_until(errors.CellUnavailable, steps) <= 12

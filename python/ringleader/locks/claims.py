@@ -70,6 +70,12 @@ def among(names: Iterable[bytes]) -> list[Claim]:
     )
 
 
+def up_to(name: bytes, names: Iterable[bytes]) -> list[bytes]:
+    """The names without those whose number is higher than that of a claim."""
+    number = name[-_DIGITS:]
+    return [each for each in names if each[-_DIGITS:] <= number]
+
+
 def holding(queue: list[Claim]) -> list[Claim]:
     """The claims that no older one excludes.  `queue` has the oldest first."""
     for place, claim in enumerate(queue):

@@ -2,6 +2,10 @@
 
 A claim that its owner no longer wants is always deleted, whatever interrupts the owner: `withdraw`
 never waits, and its requests are sent again on every new connection.
+
+A listing of the queue costs as much as the queue is long. So a waiter lists it only when it arrives
+and when the claim ahead has gone, but not after a time or a reconnect. A claim behind an exclusive
+claim of its own session knows what to wait for without the first listing.
 """
 
 from __future__ import annotations
@@ -141,25 +145,43 @@ class Claim:
     def _queue(self, until_s: float, replies_until_s: float) -> Steps[bool]:
         """Returns whether the claim holds, or false at `until_s`."""
         session = self.session
-        listing = yield from self._enqueue(replies_until_s)
-        while True:
-            ahead = self._ahead(_names(listing))
-            if ahead is None and session.state == "safe":
-                session.claims[self.path] = self
-                return True
-            if session.now() < until_s:
-                # Not for ever: the cell may have refused the watch.
+        own = session.newest.get(self._lock) if session.now() < until_s else None
+        if not self._wanted.is_shared:
+            session.newest[self._lock] = self
+        listing = yield from self._enqueue(replies_until_s, must_list=own is None)
+        ahead: bytes | None
+        if listing is None and own and 0 < own.generation < self.generation:
+            ahead = own.path
+        else:
+            ahead = self._ahead(_names(listing or (yield from self._list(replies_until_s))))
+        while ahead or session.state != "safe":
+            if ahead:
+                yield from self._wait_for(ahead, until_s, replies_until_s)
+            else:
                 again_s = min(until_s, session.now() + session.timeout_s)
-                change = session.next_pong if ahead is None else session.watch(ahead)
-                yield from session.wait(change, again_s)
+                yield from session.wait(session.next_pong, again_s)
             session.require_alive()
             if session.now() >= until_s:
                 return False
-            listing = Call(Op.GET_CHILDREN, self._lock, NO_WATCH)
-            yield from session.ask(listing, until_s=replies_until_s)
+            ahead = self._ahead(_names((yield from self._list(replies_until_s))))
+        session.claims[self.path] = self
+        return True
 
-    def _enqueue(self, until_s: float) -> Steps[Call]:
-        """Create the claim, exactly once.  Returns a listing of the lock from after that."""
+    def _wait_for(self, ahead: bytes, until_s: float, replies_until_s: float) -> Steps[None]:
+        """Wait until another claim has gone, or until `until_s`."""
+        session = self.session
+        while session.now() < until_s:
+            yield from session.wait(changed := session.watch(ahead), until_s)
+            if changed.is_deleted or session.now() >= until_s:
+                return
+            # This waits for a connection, and fails after the grace period.
+            yield from session.ask(Call(Op.EXISTS, ahead, NO_WATCH), until_s=replies_until_s)
+
+    def _list(self, until_s: float) -> Steps[Call]:
+        return self.session.ask(Call(Op.GET_CHILDREN, self._lock, NO_WATCH), until_s=until_s)
+
+    def _enqueue(self, until_s: float, must_list: bool) -> Steps[Call | None]:
+        """Create the claim, exactly once.  Returns any listing of the lock from after that."""
         session, lock, wanted = self.session, self._lock, self._wanted
         parents: list[Call] = []
         tries = 0
@@ -169,7 +191,7 @@ class Claim:
             delay = []
             if wanted.delay_ms is not None and session.is_ours:
                 delay = [calls.create(claims.DELAY + lock, b"%d" % wanted.delay_ms, retry=AGAIN)]
-            listing = Call(Op.GET_CHILDREN, lock, NO_WATCH)
+            listing = Call(Op.GET_CHILDREN if must_list else Op.EXISTS, lock, NO_WATCH)
             # In one packet with its parents, because a container that never had a child stays.
             yield from session.ask(*parents, claim, *delay, listing, until_s=until_s)
             if claim.code == Code.NO_NODE and tries < znodes.PARENT_TRIES:
@@ -190,7 +212,7 @@ class Claim:
             self.generation = reply.int64()  # a Stat begins with the czxid
             for call in delay:
                 call.result()
-            return listing
+            return listing if listing.op == Op.GET_CHILDREN else None
 
     def _find(self, names: list[bytes]) -> bytes:
         return next((child(self._lock, n) for n in names if n.startswith(self._prefix)), b"")
@@ -200,7 +222,7 @@ class Claim:
         name, nearest = self.path.rpartition(b"/")[2], None
         if names == [name]:
             return None
-        for claim in claims.among(names):
+        for claim in claims.among(claims.up_to(name, names)):
             if claim.name == name:
                 return nearest and child(self._lock, nearest)
             if not (self._wanted.is_shared and claim.is_shared):
@@ -229,6 +251,8 @@ class Claim:
         session = self.session
         if self._is_withdrawn:
             return
+        if session.newest.get(self._lock) is self:
+            del session.newest[self._lock]
         if self.path:
             if self.is_lost:
                 self.lost.set()

@@ -90,11 +90,23 @@ class Transport(Protocol):
 
 
 class Holder(Protocol):
-    """A claim that holds its lock."""
+    """A claim on a lock."""
 
     lost: Signal
+    path: bytes
+    generation: int
 
     def on_lost(self) -> None: ...
+
+
+class _Changed(Signal):
+    """Says that a znode may have changed or gone.  `is_deleted` is true if it has gone."""
+
+    __slots__ = ("is_deleted",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.is_deleted = False
 
 
 class Subscriber:
@@ -119,6 +131,7 @@ class Session:
     is_ours      false on a ZooKeeper.
     is_ready     `open` has succeeded.
     claims       those that hold, by their paths.
+    newest       for each lock, the last exclusive claim that was made and is not withdrawn.
     learned      the servers that the cell has moved to.
     next_pong    set when the next ping is answered.
     failure      why the last connection failed: a `TimeoutError` if its server was silent.
@@ -134,6 +147,7 @@ class Session:
         self.is_ours = True
         self.is_ready = self.is_closing = False
         self.claims: dict[bytes, Holder] = {}
+        self.newest: dict[bytes, Holder] = {}
         self.subscribers: list[Subscriber] = []
         self.learned: list[Host] = []
         self.next_pong = Signal()
@@ -147,7 +161,7 @@ class Session:
         self._received = bytearray()
         #: Unanswered calls, in order.  While it is attached all have been sent, else none.
         self._calls: deque[Call] = deque()
-        self._watched: dict[bytes, Signal] = {}
+        self._watched: dict[bytes, _Changed] = {}
         self._awaited: list[Signal] = []
         self._timers: list[tuple[float, Callable[[], None]]] = []
         #: When the last ping or connect request was sent, and when its answer is due, if missing.
@@ -281,7 +295,7 @@ class Session:
             self.transport.abort()  # after a KeyboardInterrupt, nobody knows which bytes have left
             raise
 
-    def watch(self, path: bytes) -> Signal:
+    def watch(self, path: bytes) -> _Changed:
         """A signal that is set when the znode may have changed or gone."""
 
         def answered(call: Call) -> None:
@@ -290,10 +304,12 @@ class Session:
             elif call.code == Code.NO_AUTH and call.op == Op.GET_DATA:
                 # This needs no right, but would leave a watch behind if the znode were gone.
                 self.send(Call(Op.EXISTS, path, calls.WATCH, ALWAYS, answered))
+            elif call.code:  # the cell has refused the watch, so look again later
+                self.call_later(self.timeout_s, lambda: self._fire(jute.Event.CHANGED, path))
 
         if path not in self._watched:
             self.send(Call(Op.GET_DATA, path, calls.WATCH, ALWAYS, answered))
-        return self._watched.setdefault(path, Signal())
+        return self._watched.setdefault(path, _Changed())
 
     def call_later(self, delay_s: float, call: Callable[[], None]) -> None:
         """Use this only while a reply is handled: the `tick` after it sees the new timer."""
@@ -530,4 +546,6 @@ class Session:
         if kind == jute.Event.DELETED and path in self.claims:
             self.lose(path)
         if path in self._watched:
-            self._watched.pop(path).set()
+            changed = self._watched.pop(path)
+            changed.is_deleted = kind == jute.Event.DELETED
+            changed.set()
