@@ -42,7 +42,7 @@ class Link:
 
     stop = abort
 
-    def call_back(self, take):
+    def call_back(self, take, is_urgent):
         self.takes.append(take)
 
     def exchange(self):

@@ -194,6 +194,36 @@ def test_a_session_outlives_a_shortage_of_threads(
     assert (bool(held), threading.Thread.start) == (True, start)
 
 
+def test_the_threads_do_not_grow_with_the_watches(server: Server, cell: locks.Cell) -> None:
+    go, threads, states = threading.Event(), [], []
+    for number in range(100):
+        cell.watch(f"/{number}", lambda _: (threads.append(threading.current_thread()), go.wait()))
+    cell.on_state(states.append)
+    server.peer.shutdown(socket.SHUT_RDWR)
+    wait_until(lambda: len(threads) >= 16, "the watches hear of the gap", step=0.001)
+    cell.exists("/")
+    server.now_s += 41
+    wait_until(lambda: states, "slow watches do not delay a listener", step=0.001)
+    go.set()
+    wait_until(lambda: len(threads) == 100, "all watches are called", step=0.001)
+    assert len({*threads}) == 16
+
+
+def test_a_callback_waits_until_the_system_has_a_thread(
+    server: Server, cell: locks.Cell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    held, changes = cell.lock("/a"), []
+    cell.watch("/a", changes.append)
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        tell(jute.event(jute.Event.CHANGED, b"/a"), server, cell)
+        assert (bool(held), changes) == (True, [])
+    wait_until(lambda: changes == [("changed", "/a")], "the callback is called", step=0.001)
+
+
 def test_a_command_that_may_not_wait_gets_past_a_silent_server(server: Server) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         hosts = f"127.0.0.1:{silent.getsockname()[1]},{server.host}"

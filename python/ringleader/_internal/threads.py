@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import signal
+import threading
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
-from threading import Thread, current_thread, main_thread
+from contextlib import AbstractContextManager, suppress
 from typing import TypeVar
 
 _T = TypeVar("_T")
@@ -21,7 +23,7 @@ def block_sigpipe() -> None:
 
     This does nothing on the main thread, which belongs to the program.
     """
-    if hasattr(signal, "SIGPIPE") and current_thread() is not main_thread():
+    if hasattr(signal, "SIGPIPE") and threading.current_thread() is not threading.main_thread():
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPIPE])
 
 
@@ -40,7 +42,52 @@ def start_thread(work: Callable[[], _T], name: str) -> Future[_T]:
             future.set_exception(error)
 
     try:
-        Thread(target=run, name=name, daemon=True).start()
+        threading.Thread(target=run, name=name, daemon=True).start()
     except RuntimeError as error:
         future.set_exception(OSError(error))
     return future
+
+
+class Pool:
+    """Runs jobs in the order of their arrival, in at most `size` threads that end when idle.
+
+    Unlike an executor, it does not delay the exit, and loses no job if the system has no thread
+    left. A job must not raise an exception. `lock` is reentrant, and no job runs under it.
+    """
+
+    def __init__(self, size: int, name: str, lock: AbstractContextManager[object]) -> None:
+        self._size, self._name, self._lock = size, name, lock
+        self._jobs: deque[Callable[[], object]] = deque()
+        self._thread_count = 0
+
+    def add(self, job: Callable[[], object], *, resumes: bool = True) -> None:
+        """A job that adds one as its last step needs no `resumes`, because its thread is free."""
+        self._jobs.append(job)
+        if resumes:
+            self.resume()
+
+    def resume(self) -> bool:
+        """Start a thread if a job waits for one. Return whether all jobs will be run."""
+        if not self._jobs:
+            return True
+        with self._lock:
+            if self._jobs and self._thread_count < self._size:
+                with suppress(RuntimeError):
+                    threading.Thread(target=self._work, name=self._name, daemon=True).start()
+                    self._thread_count += 1
+            return not self._jobs or self._thread_count > 0
+
+    def run_here(self) -> None:
+        """Run the jobs that wait in the caller's thread."""
+        with self._lock:
+            self._thread_count += 1
+        self._work()
+
+    def _work(self) -> None:
+        while True:
+            with self._lock:
+                if not self._jobs:
+                    self._thread_count -= 1
+                    return
+                job = self._jobs.popleft()
+            job()

@@ -44,6 +44,8 @@ CELL_PRUNE_SHARE: Final = 0.5
 CELL_PRUNE_DELAY_SHARE: Final = 0.9
 #: Subtrees that a session caches, and paths in one invalidation.
 CELL_CACHES_MAX: Final = 256
+#: A client runs so many callbacks of a session's watches at once, or handlers of an owner.
+CELL_CALLBACK_THREADS_MAX: Final = 16
 CELL_INVALIDATED_MAX: Final = 64
 #: Connections without a session or without the password; the size of their frames; and how long a
 #: connection may take to get a session.

@@ -233,7 +233,11 @@ class Cell(BaseCell):
     # --- changes --------------------------------------------------------------------------------
 
     def watch(self, path: str, callback: Callable[[Change], object]) -> Watch:
-        """Call `callback(change)` for each change at or below a path, in order, in a thread."""
+        """Call `callback(change)` for each change at or below a path, in order, in a thread.
+
+        The watches and caches of a session share 16 threads, so a slow callback delays the others
+        only if so many are slow at once. They never delay the callbacks of `on_state`.
+        """
         changes = Changes(self._session, self._session.path(path), callback)
         self._run(changes.open())
         return Watch(changes)

@@ -22,13 +22,14 @@ from threading import Lock, RLock, Thread, current_thread
 from typing import Any, TypeVar, cast
 
 from ringleader._internal import descriptors
-from ringleader._internal.threads import block_sigpipe, sigpipe_kills, start_thread
+from ringleader._internal.threads import Pool, block_sigpipe, sigpipe_kills, start_thread
 from ringleader.errors import SessionLost
+from ringleader.limits import CELL_CALLBACK_THREADS_MAX
 from ringleader.locks import wire
 from ringleader.locks._dialer import PROBE, PROBE_REPLY_BYTES_MAX, Answer, Dialer
 from ringleader.locks._names import Server
 from ringleader.locks.options import Options
-from ringleader.locks.protocol.session import ANSWER_S_MIN, CLEANUP_S, Session, log
+from ringleader.locks.protocol.session import ANSWER_S_MIN, CLEANUP_S, Session, Take, log
 from ringleader.locks.protocol.steps import Steps
 
 _T = TypeVar("_T")
@@ -99,6 +100,8 @@ class _Connector:
         self.session = Session(options, self, wire.now)
         self._socket: socket.socket | None = None
         self._unsent = bytearray()
+        self._callbacks = Pool(CELL_CALLBACK_THREADS_MAX, "ringleader.locks callbacks", mutex)
+        self._urgent = Pool(CELL_CALLBACK_THREADS_MAX, "ringleader.locks callbacks", mutex)
         #: A byte that is written to the second socket wakes the thread.
         self._wake_reader, self._wake_writer = socket.socketpair()
         self._wake_writer.setblocking(False)
@@ -123,18 +126,20 @@ class _Connector:
     def stop(self) -> None:
         self.wake()
 
-    def call_back(self, take: Callable[[], Callable[[], object] | None]) -> None:
-        def call_all() -> None:
-            while True:
-                with self.mutex:
-                    if (callback := take()) is None:
-                        return
-                try:
-                    callback()
-                except BaseException:
-                    log.exception("a callback failed")
+    def call_back(self, take: Take, is_urgent: bool) -> None:
+        pool = self._urgent if is_urgent else self._callbacks
 
-        Thread(target=call_all, name="ringleader.locks callbacks", daemon=True).start()
+        def call_next() -> None:
+            with self.mutex:
+                if (callback := take()) is None:
+                    return
+            try:
+                callback()
+            except BaseException:
+                log.exception("a callback failed")
+            pool.add(call_next, resumes=False)  # behind the others, so that none of them starves
+
+        pool.add(call_next)
 
     def disown(self) -> None:
         """In the child of a fork: the session stays the parent's, and must not be disturbed."""
@@ -210,6 +215,8 @@ class _Connector:
                     return
                 sleep_s = min(session.tick(), dialer.tick(), wire.SLEEP_S_MAX)
                 watched = self._watch_socket(selector, watched)
+            self._urgent.resume()  # the system may have had no thread left
+            self._callbacks.resume()
 
     def _watch_socket(self, selector: selectors.BaseSelector, watched: int) -> int:
         """Send what is unsent, or close a socket that the session has given up.

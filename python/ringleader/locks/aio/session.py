@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import math
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from contextlib import closing, nullcontext, suppress
 from functools import partial
 from typing import TypeVar, cast
@@ -18,10 +19,12 @@ from ringleader.locks import wire
 from ringleader.locks._dialer import PROBE, PROBE_REPLY_BYTES_MAX, Answer, Dialer
 from ringleader.locks._names import Server
 from ringleader.locks.options import Options
-from ringleader.locks.protocol.session import Session, log
+from ringleader.locks.protocol.session import Session, Take, log
 from ringleader.locks.protocol.steps import Steps
 
 _T = TypeVar("_T")
+#: The sleep of an operation that has no deadline, which only its signal needs to end.
+_FOREVER_S = 3600.0
 
 
 async def run(steps: Steps[_T]) -> _T:
@@ -37,7 +40,8 @@ async def run(steps: Steps[_T]) -> _T:
             woken = loop.create_future()
             wake = partial(_wake, woken)
             signal.waiters.append(wake)
-            timer = loop.call_later(min(left_s, wire.SLEEP_S_MAX), wake)
+            sleep_s = min(left_s, wire.SLEEP_S_MAX) if left_s < math.inf else _FOREVER_S
+            timer = loop.call_later(sleep_s, wake)
             try:
                 await woken
             finally:
@@ -86,7 +90,7 @@ class _Connector:
         for task in self._dialing:
             task.cancel()
 
-    def call_back(self, take: Callable[[], Callable[[], object] | None]) -> None:
+    def call_back(self, take: Take, is_urgent: bool) -> None:
         async def call_all() -> None:
             while (callback := take()) is not None:
                 try:

@@ -34,6 +34,8 @@ from ringleader.locks.protocol.steps import Signal, Steps
 log = logging.getLogger("ringleader.locks")
 
 State: TypeAlias = Literal["safe", "jeopardy", "lost"]
+#: Gives the next callback of a subscriber, if there is one.
+Take: TypeAlias = Callable[[], Callable[[], object] | None]
 
 #: Shares of the timeout: for how long a ping makes the session safe, and when its locks are lost.
 SAFE, LOST = 2 / 3, 5 / 6
@@ -85,8 +87,11 @@ class Transport(Protocol):
     def stop(self) -> None:
         """The session has ended."""
 
-    def call_back(self, take: Callable[[], Callable[[], object] | None]) -> None:
-        """Later, and without the mutex, run the user's callbacks until `take` returns None."""
+    def call_back(self, take: Take, is_urgent: bool) -> None:
+        """Later, and without the mutex, run the user's callbacks until `take` returns None.
+
+        Urgent callbacks never wait for others that are not.
+        """
 
 
 class Holder(Protocol):

@@ -39,6 +39,8 @@ def checked(callback: object) -> None:
 class Notifier(Subscriber):
     """A subscriber whose callbacks run one after the other, until it or its session is closed."""
 
+    _is_urgent = False
+
     def __init__(self, session: Session) -> None:
         self.session = session
         self._backlog: deque[Callable[[], object]] = deque()
@@ -54,7 +56,7 @@ class Notifier(Subscriber):
         self._backlog.append(callback)
         if not (self._is_calling or self.session.is_closing):
             self._is_calling = True
-            self.session.transport.call_back(self._take)
+            self.session.transport.call_back(self._take, self._is_urgent)
 
     def _take(self) -> Callable[[], object] | None:
         self._is_calling = bool(self._backlog) and not self.session.is_closing
@@ -63,6 +65,8 @@ class Notifier(Subscriber):
 
 class StateChanges(Notifier):
     """Reports each change of the session's state."""
+
+    _is_urgent = True
 
     def __init__(self, session: Session, callback: Callable[[State], object]) -> None:
         checked(callback)

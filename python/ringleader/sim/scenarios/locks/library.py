@@ -20,7 +20,7 @@ from ringleader.locks.options import Options
 from ringleader.locks.protocol import calls, lock
 from ringleader.locks.protocol.election import Candidate
 from ringleader.locks.protocol.lock import Claim
-from ringleader.locks.protocol.session import Session
+from ringleader.locks.protocol.session import Session, Take
 from ringleader.locks.protocol.steps import Signal, Steps
 from ringleader.services.locks import requests
 from ringleader.sim.clock import NodeClock, Timer
@@ -76,7 +76,7 @@ class _Link:
 
     stop = abort
 
-    def call_back(self, take: Callable[[], Callable[[], object] | None]) -> None:
+    def call_back(self, take: Take, is_urgent: bool) -> None:
         """Fail the run, because simulated clients register no callbacks."""
         raise AssertionError("these clients have no callbacks")
 
