@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import select
 import socket
+import ssl
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cluster.processes import Cluster, inside
+from support.certificates import Authority
 from support.listeners import exposed
 from support.needs import needs
 from support.ports import free_ports
@@ -33,9 +35,17 @@ def cell_of(directory: Path, count: int, **settings: object) -> Iterator[str]:
         yield ",".join(f"127.0.0.1:{port}" for port in ports)
 
 
-def ready(hosts: str) -> str:
+def secure(folder: Path, hosts: dict[str, str] | None = None) -> dict[str, object]:
+    """The setting `tls` for nodes with these names and addresses.  Clients trust ca.pem."""
+    names = [f"DNS:{name},IP:{ip}" for name, ip in (hosts or {"eu-1": "127.0.0.1"}).items()]
+    usage = "keyUsage=critical,keyCertSign"
+    Authority(folder, extensions=[usage]).issue("node", f"subjectAltName={','.join(names)}")
+    return {"cert": "node.pem", "key": "node.key", "ca": "ca.pem", "clients": True}
+
+
+def ready(hosts: str, tls: ssl.SSLContext | None = None) -> str:
     for host in hosts.split(","):
-        locks.connect(host, timeout=60).close()
+        locks.connect(host, timeout=60, tls=tls).close()
     return hosts
 
 

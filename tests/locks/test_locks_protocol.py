@@ -444,7 +444,8 @@ def test_a_waiter_lists_the_queue_only_when_its_turn_may_have_come(world, monkey
     for claim, steps in zip(claims, waiters, strict=True):
         holder.withdraw()
         world.run(steps)
-        assert [*session.claims.values()] == [holder := claim]
+        assert [*session.claims.values()] == [claim]
+        holder = claim
     assert len(listings) == 11
 
 

@@ -37,6 +37,7 @@ _RETURN_S = 60.0
 _PAUSE_S = 0.02
 #: How long a lookup may take before the addresses that are known are used.
 _LOOKUP_S = 0.25
+_DOWN = (ConnectionRefusedError, TimeoutError)
 
 _T = TypeVar("_T")
 _T_co = TypeVar("_T_co", covariant=True)
@@ -188,26 +189,28 @@ class Dialer:
         probes = {server: self._network.probe(server, wait_s) for server in servers}
         until_s = began_s + wait_s * (2 if session.options.tls else 1)
         serving: dict[Server, float] = {}
-        trouble: tuple[Server, object] | None = None
+        troubles: dict[Server, object] = {}
         while probes and not gives_up() and (left_s := until_s - time.monotonic()) > 0:
             yield left_s
             now_s = time.monotonic()
             for server in [server for server, probe in probes.items() if probe.done()]:
                 probe = probes.pop(server)
                 if error := _error_of(probe):
-                    trouble = server, error
+                    troubles[server] = error
                     continue
                 if probe.result().serves:
                     serving[server] = probe.result().round_trip_s
                 else:
-                    trouble = server, "the server takes no sessions now"
+                    troubles[server] = "the server takes no sessions now"
                 if server in serving and server not in self._refusing:
                     until_s = min(until_s, now_s + (now_s - began_s) * _NEAR_SHARE + _OTHERS_S)
                 else:  # the server may soon be of use, so silent ones do not get all their time
                     until_s = min(until_s, now_s + wait_s / 2)
-        if servers and not (serving or session.is_connected or gives_up()):
-            server, why = trouble or (servers[0], "no reply")
-            session.connection_failed(str(server), why)
+        if not (serving or session.is_connected or gives_up()):
+            troubles |= dict.fromkeys(probes, TimeoutError("no reply"))
+            # Messages name the last one. A bad certificate says more than a server that is down.
+            for server in sorted(troubles, key=lambda it: not isinstance(troubles[it], _DOWN)):
+                session.connection_failed(str(server), troubles[server])
         return serving
 
 

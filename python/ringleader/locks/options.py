@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 import ssl
+from _ssl import _SSLContext  # gevent replaces `ssl.SSLContext`, maybe after a context was made
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import NamedTuple, TypeAlias
@@ -51,7 +52,7 @@ def checked(
         raise SettingTypeError(f"user must be str, not {type(user).__name__}")
     if user != "default" and not (password and user and ":" not in user):
         raise SettingError("a user needs a password, and a name without a colon")
-    if not isinstance(tls, ssl.SSLContext | bool | None):
+    if not isinstance(tls, _SSLContext | bool | None):
         raise SettingTypeError(f"tls must be an SSLContext, not {type(tls).__name__}")
     context = ssl.create_default_context() if tls is True else tls or None
     return Options(found, root, timeout, grace, password, context, user)

@@ -9,19 +9,19 @@ from __future__ import annotations
 
 import atexit
 import math
-import os
 import selectors
 import socket
 import ssl
+import threading  # gevent may replace its names after this import
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, suppress
 from functools import partial
-from threading import Lock, RLock, Thread, current_thread
 from typing import Any, TypeVar, cast
 
 from ringleader._internal import descriptors
+from ringleader._internal.after_fork import call_in_child
 from ringleader._internal.threads import Pool, block_sigpipe, sigpipe_kills, start_thread
 from ringleader.errors import SessionLost
 from ringleader.limits import CELL_CALLBACK_THREADS_MAX
@@ -40,7 +40,7 @@ def run(mutex: AbstractContextManager[object], steps: Steps[_T]) -> _T:
     """Run an operation in the calling thread, with the mutex held except while it waits."""
     try:
         while True:
-            woken = Lock()  # a bare lock is the cheapest way to wake a thread
+            woken = threading.Lock()  # a bare lock is the cheapest way to wake a thread
             woken.acquire()
             with mutex:
                 signal, left_s = next(steps)
@@ -59,7 +59,7 @@ def run(mutex: AbstractContextManager[object], steps: Steps[_T]) -> _T:
 
 def start(options: Options, mutex: AbstractContextManager[object] | None = None) -> Session:
     """Begin a session, without waiting for a server."""
-    return _Connector(options, mutex or RLock()).session
+    return _Connector(options, mutex or threading.RLock()).session
 
 
 def opened(options: Options, wait_s: float) -> Session:
@@ -88,7 +88,9 @@ def interrupts(session: Session) -> bool:
     """
     connector = session.transport
     assert isinstance(connector, _Connector)
-    return connector.thread is current_thread() or cast("Any", connector.mutex)._is_owned()
+    return (
+        connector.thread is threading.current_thread() or cast("Any", connector.mutex)._is_owned()
+    )
 
 
 class _Connector:
@@ -105,13 +107,13 @@ class _Connector:
         #: A byte that is written to the second socket wakes the thread.
         self._wake_reader, self._wake_writer = socket.socketpair()
         self._wake_writer.setblocking(False)
-        self.thread = Thread(target=self._run, name="ringleader.locks", daemon=True)
+        self.thread = threading.Thread(target=self._run, name="ringleader.locks", daemon=True)
         _running.add(self)
         self.thread.start()
 
     def write(self, data: bytes) -> None:
         self._unsent += data
-        if current_thread() is self.thread or not sigpipe_kills():
+        if threading.current_thread() is self.thread or not sigpipe_kills():
             self._flush()
         if self._unsent:
             self.wake()
@@ -121,7 +123,11 @@ class _Connector:
         if self._socket:
             with suppress(OSError):
                 # Not SSLSocket's own method, which would go on without TLS.
-                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+                plain = socket.socket(fileno=self._socket.fileno())
+                try:
+                    plain.shutdown(socket.SHUT_RDWR)
+                finally:
+                    plain.detach()
 
     def stop(self) -> None:
         self.wake()
@@ -143,7 +149,7 @@ class _Connector:
 
     def disown(self) -> None:
         """In the child of a fork: the session stays the parent's, and must not be disturbed."""
-        session, self.mutex = self.session, RLock()
+        session, self.mutex = self.session, threading.RLock()
         session.safe_until, session.claims, session.subscribers = 0.0, {}, []
         session.ended = SessionLost, "the session belongs to the parent process: connect after fork"
         self._close_sockets()
@@ -257,6 +263,8 @@ class _Connector:
 
 def _connect(server: Server, wait_s: float, tls: ssl.SSLContext | None) -> socket.socket:
     block_sigpipe()
+    if tls and type(tls) in ssl.SSLContext.__bases__:
+        tls.__class__ = ssl.SSLContext  # gevent has replaced the class, and broken the old one
     connected = socket.create_connection(server.address, wait_s)
     try:
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -288,5 +296,4 @@ def _disown_all() -> None:
         _running.pop().disown()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_disown_all)
+call_in_child(_disown_all)

@@ -1,0 +1,98 @@
+"""Locks and live rings in the workers of gunicorn and uWSGI, which load the application first."""
+
+from __future__ import annotations
+
+import os
+import signal
+import ssl
+import subprocess
+import sys
+from contextlib import contextmanager, suppress
+from urllib.request import ProxyHandler, build_opener
+
+import pytest
+from cluster.cell_servers import cell_of, ready, secure
+from cluster.processes import inside, wait_until
+from support.ports import free_ports
+
+from ringleader import live
+
+pytestmark = pytest.mark.soak
+
+APPLICATION = """
+import os, ssl
+from ringleader import live, locks
+
+tls = ssl.create_default_context(cafile={ca!r}) if {ca!r} else None
+ring = live.from_cell({hosts!r}, {path!r}, tls=tls)
+{more}
+
+def application(environment, start):
+    with locks.connect({hosts!r}, tls=tls) as cell, cell.lock({path!r} + "-lock") as held:
+        start("200 OK", [])
+        return [f"{{os.getpid()}} {{bool(held)}} {{ring.stale}} {{' '.join(ring.names)}}".encode()]
+"""
+UWSGI = ["-c", "import pyuwsgi, sys; pyuwsgi.run(sys.argv[1:])", "--processes=2", "--module=shop"]
+GUNICORN = ["-m", "gunicorn", "--workers=2", "--preload", "shop"]
+#: For each server: its arguments, and more code of the application.
+SERVERS = {
+    "gunicorn": (GUNICORN, ""),
+    "gunicorn-gevent": ([*GUNICORN, "-k", "gevent"], ""),
+    "uwsgi": (UWSGI, ""),
+    "uwsgi-master": ([*UWSGI, "--master"], ""),
+    "uwsgi-decorators": ([*UWSGI, "--master"], "import uwsgidecorators"),
+    "uwsgi-python-hooks": ([*UWSGI, "--master", "--py-call-osafterfork"], ""),
+}
+
+
+@pytest.fixture(scope="module", params=["plain", "tls"])
+def cell(request, tmp_path_factory):
+    """The hosts, the context for TLS, and the file of its authority."""
+    folder, settings, tls, ca = tmp_path_factory.mktemp("cell"), {}, None, ""
+    if request.param == "tls":
+        settings["tls"], ca = secure(folder), str(folder / "ca.pem")
+        tls = ssl.create_default_context(cafile=ca)
+    with cell_of(folder, 1, **settings) as hosts:
+        # A name, and a second host that is down, make the client look up and probe.
+        yield f"{ready(hosts, tls)},localhost:{free_ports(1)[0]}", tls, ca
+
+
+@contextmanager
+def serving(arguments, folder):
+    """Returns a function that makes a request, and returns the words of the reply."""
+    (port,) = free_ports(1)
+    flag = "--bind" if "gunicorn" in arguments else "--http-socket"
+    command = [*inside(), sys.executable, *arguments, flag, f"127.0.0.1:{port}"]
+    environment = os.environ | {"HOME": str(folder)}  # gunicorn makes a socket there
+    opener = build_opener(ProxyHandler({}))
+
+    def ask():
+        with suppress(OSError), opener.open(f"http://127.0.0.1:{port}", timeout=30) as reply:
+            return reply.read().decode().split()
+
+    with subprocess.Popen(command, cwd=folder, env=environment, start_new_session=True) as process:
+        try:
+            yield ask
+        finally:
+            os.killpg(process.pid, signal.SIGKILL)
+
+
+@pytest.mark.ci("tls-gunicorn-gevent", "tls-uwsgi-master")
+@pytest.mark.parametrize("name", SERVERS)
+def test_each_worker_takes_locks_and_follows_the_ring(cell, tmp_path, name):
+    hosts, tls, ca = cell
+    (arguments, more), path, current = SERVERS[name], f"/{name}", set()
+    program = APPLICATION.format(hosts=hosts, path=path, ca=ca, more=more)
+    (tmp_path / "shop.py").write_text(program, "utf-8")
+
+    def both_follow():
+        pid, *state = ask() or [""]
+        if state == ["True", "False", "new"]:
+            current.add(pid)
+        return len(current) == 2
+
+    with live.announce(hosts, path, "old", tls=tls) as old, serving(arguments, tmp_path) as ask:
+        assert wait_until(ask, "the server answers", 30, 0.25)[1::2] == ["True", "old"]
+        with live.announce(hosts, path, "new", tls=tls):
+            old.close()
+            wait_until(both_follow, "both workers have the new ring", step=0.01)
