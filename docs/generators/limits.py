@@ -33,6 +33,7 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "{PARTITION_REPLICAS_MAX} replicas, and {PARTITION_CELLS_MAX} for their product",
             "a saved ring": "{SAVED_RING_BYTES_MAX}",
             "a live ring": "{LIVE_POINTS_MAX} points, and {LIVE_ENTRY_BYTES_MAX} for each member",
+            "the partitions of exclusive owners": "{LIVE_PARTITIONS_MAX}",
             "a line in a file of keys": "{FILE_LINE_BYTES_MAX}",
             "the datacenters in a model of availability": "{AVAILABILITY_DATACENTERS_MAX}",
         },

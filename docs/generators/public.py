@@ -524,15 +524,34 @@ PAGES = (
         "live",
         "ringleader.live",
         summary="A live ring follows a list of members that is kept in the lock service or in"
-        " the store.",
+        " the store. Workers can also own their keys exclusively.",
+        guides="See [how to give each key one owner](../../howto/owners.md).",
         module="ringleader.live",
         sections=(
             Section(
                 "Live rings",
                 (
-                    Entry("ringleader.live", ALL, without="LiveRing Member"),
+                    Entry("ringleader.live", ALL, without="LiveRing Member Owner Router own route"),
                     Entry("ringleader.live.LiveRing", ALL, constructor=False),
                     Entry("ringleader.live.Member", ALL, constructor=False),
+                ),
+            ),
+            Section(
+                "Exclusive owners",
+                (
+                    Entry("ringleader.live.own"),
+                    Entry("ringleader.live.Owner", ALL, constructor=False),
+                    Entry("ringleader.live.route"),
+                    Entry("ringleader.live.Router", ALL, constructor=False),
+                ),
+            ),
+            Section(
+                "asyncio",
+                (
+                    Entry("ringleader.live.aio.own"),
+                    Entry("ringleader.live.aio.Owner", "close", constructor=False),
+                    Entry("ringleader.live.aio.route"),
+                    Entry("ringleader.live.aio.Router", "close", constructor=False),
                 ),
             ),
         ),

@@ -6,6 +6,7 @@ import itertools
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -165,6 +166,54 @@ def test_expired_sessions(hosts: str, path: str, keep: Keep) -> None:
     agree([witness, cut_off], Node("a", 2), "b")
     wait_until(lambda: member.announced, "the member knows")
     assert cut_off._source._watch.session.id != session
+
+
+@pytest.mark.ci
+def test_a_follower_waits_for_members_after_a_gap(hosts: str, path: str, keep: Keep) -> None:
+    cell = keep(locks.connect(hosts, timeout=LONG_S))
+    relay = keep(closing(Relay(hosts)))
+    members = {name: keep(live.announce(hosts, path, name)) for name in ("back", "gone", "kept")}
+    ring = keep(live.from_cell(relay.host, path, timeout=6))
+    session = ring._source._watch.session
+    relay.is_down = True
+    members["back"].close()
+    members["gone"].close()
+    wait_until(lambda: session.state != "safe", "the follower is out of touch")
+    cell.set(f"{path}/new", b"{}")
+    began_s, relay.is_down = time.monotonic(), False
+    wait_until(lambda: "new" in ring, "it takes a new member at once")
+    assert (ring.names, ring.stale) == (("back", "gone", "kept", "new"), True)
+
+    back = keep(live.announce(hosts, path, Node("back", 2)))
+    wait_until(lambda: ring.node("back").weight == 2, "a member has returned")
+    back.close()
+    wait_until(lambda: "back" not in ring, "that member leaves at once")
+    assert (ring.ignored, "gone" in ring or time.monotonic() > began_s + 6) == ({}, True)
+    agree([ring], "kept", "new")
+    assert time.monotonic() >= began_s + 6
+
+
+@pytest.mark.ci
+def test_a_replaced_member_stays_replaced(hosts: str, path: str, keep: Keep) -> None:
+    def expire(member: live.Member, relay: Relay) -> None:
+        relay.is_down, label = True, member._presence.announcement.label.decode()
+        wait_until(lambda: label not in cell.children(path), "its session has expired")
+
+    cell, ring = keep(locks.connect(hosts, timeout=LONG_S)), keep(live.from_cell(hosts, path))
+    relays, nodes = [keep(closing(Relay(hosts))) for _ in range(2)], [Node("a", 1), Node("a", 2)]
+    old = keep(live.announce(relays[0].host, path, nodes[0], timeout=3))
+    expire(old, relays[0])
+    new = keep(live.announce(relays[1].host, path, nodes[1], timeout=3))
+    relays[0].is_down = False
+    wait_until(lambda: old.replaced and new.announced, "the old member sees its successor")
+    assert (old.announced, new.replaced, len(cell.children(path))) == (False, False, 1)
+    agree([ring], nodes[1])
+
+    expire(new, relays[1])
+    wait_until(lambda: old.announced, "the old member stands in")
+    relays[1].is_down = False
+    wait_until(lambda: old.replaced and new.announced, "the successor is still the newer one")
+    agree([ring], nodes[1])
 
 
 def test_a_hash_in_the_store(nodes: CellCluster, path: str, keep: Keep) -> None:

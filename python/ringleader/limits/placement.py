@@ -130,6 +130,9 @@ LIVE_ENTRY_BYTES_MAX: Final = 4096
 LIVE_ENTRY_BRACKETS_MAX: Final = 32
 #: Points of a live ring: about 150 MB, or 26,000 members of 160 points.
 LIVE_POINTS_MAX: Final = 2**22
+#: Partitions of exclusive owners. One session may have to hold all their locks, and the default of
+#: `locks.ephemerals_max` must allow that.
+LIVE_PARTITIONS_MAX: Final = 1024
 
 # --- availability ---------------------------------------------------------------------------
 #: Datacenters of one model. The model enumerates which of them are lost.

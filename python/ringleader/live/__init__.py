@@ -10,6 +10,11 @@ In the store, you keep the list in a hash:
     client.hset("caches", "cache-1", '{"weight": 2}')
     ring = live.from_store(client, "caches")
 
+Where a key must never have two owners, workers own partitions of the keys under locks:
+
+    owner = live.own(hosts, "/carts", "eu-1", partitions=256)            # in each worker
+    router = live.route(hosts, "/carts")                                 # in each client
+
 Each member is described by an *entry*. In the lock service, the entry is the data of a child znode.
 In the store, it is the value of a field of the hash. These rules apply to entries:
 
@@ -27,7 +32,18 @@ weights. Problems are logged to the logger "ringleader.live".
 """
 
 from ringleader.live.cell import Member, announce, from_cell
+from ringleader.live.owners import Owner, Router, own, route
 from ringleader.live.ring import LiveRing
 from ringleader.live.store import from_store
 
-__all__ = ["LiveRing", "Member", "announce", "from_cell", "from_store"]
+__all__ = [
+    "LiveRing",
+    "Member",
+    "Owner",
+    "Router",
+    "announce",
+    "from_cell",
+    "from_store",
+    "own",
+    "route",
+]

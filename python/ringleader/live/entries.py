@@ -43,6 +43,14 @@ def decode(label: bytes, data: bytes) -> Node:
     return Node(**{name: fields[name] for name in _FIELDS if name in fields})
 
 
+def name_in(label: bytes, data: bytes) -> str | None:
+    """The name of an entry's member, or None if the entry is invalid."""
+    try:
+        return decode(label, data).name
+    except (ValueError, TypeError):
+        return None
+
+
 def members(entries: Entries, vnodes: int) -> tuple[list[Node], dict[str, str]]:
     """The nodes of the ring, and for each label that is left out, why."""
     valid: dict[str, tuple[int, str, Node]] = {}

@@ -56,8 +56,8 @@ class LiveRing(HashRing, _Locator):
 
     Followers with the same members and settings have the same ring. For this reason a live ring is
     always hashed: a balanced ring would depend on the order of the changes. Followers do not learn
-    of a change at the same instant, so two of them can briefly disagree about a key's owner. If
-    that would do harm, also use a lock.
+    of a change at the same instant, and one that is cut off keeps its last ring. `own` gives each
+    key a single owner.
 
     While the lock service or the store cannot be reached, the ring keeps its last members, and
     `stale` is true. The ring follows the members until `close`, or the end of its `with` block. In

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import atexit
 import logging
-import os
 import random
 from abc import ABC, abstractmethod
 from threading import Event, Thread, current_thread
@@ -12,6 +11,7 @@ from threading import Event, Thread, current_thread
 # Their hooks must be older than those below: at a fork they run first, and at the exit last.
 import ringleader.forks
 import ringleader.locks.session  # noqa: F401
+from ringleader._internal.after_fork import call_in_child
 
 log = logging.getLogger("ringleader.live")
 
@@ -64,6 +64,11 @@ class Worker(ABC):
         self._wake.set()
         self._spawn()
 
+    def _stay_with_the_parent(self) -> None:
+        """In the child, for a worker that must not run twice."""
+        self._wake, self._closed, self._thread = Event(), Event(), None
+        self._closed.set()
+
     def _run(self) -> None:
         while not self._closed.is_set():
             self._wake.wait(self._every_s)
@@ -99,5 +104,4 @@ def _restart_all() -> None:
 
 
 atexit.register(_close_all)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_restart_all)
+call_in_child(_restart_all)

@@ -1,0 +1,70 @@
+"""The members that a follower counts: those that are announced, and those that may return.
+
+A network that has cut a follower off may have cut the members off too, and their sessions may have
+expired. They announce themselves again one by one. So a follower whose session was not safe drops
+none of its earlier members for one session timeout, unless it has seen that member return.
+"""
+
+from __future__ import annotations
+
+from ringleader.live import entries
+from ringleader.live._client import Children, Watch
+from ringleader.live.entries import Entries
+
+#: How often the members are read, if they change meanwhile, before the result is used anyway.
+_READS_MAX = 3
+
+
+class Roster:
+    """Reads the members in the steps of a `Client`.
+
+    announced   the znodes that the last read has found.
+    awaited     the znodes from before a gap that are gone, and whose members still count.
+    """
+
+    def __init__(self) -> None:
+        self.announced: Children = {}
+        self.awaited: Children = {}
+        #: The znodes from before the last gap, and until when they count.
+        self._earlier: Children = {}
+        self._until_s = 0.0
+
+    def read(self, watch: Watch) -> Entries:
+        """The entries that count, with the oldest first."""
+        # An event comes before any reply that shows its change.  So without one, what was read is
+        # the membership of one moment.  After the last try, the event causes another step.
+        for _ in range(_READS_MAX):
+            watch.wake.clear()
+            watch.renew()
+            found = watch.children()
+            if not watch.wake.is_set():
+                break
+        session = watch.session
+        with session.transport.mutex:
+            is_safe = session.state == "safe"
+            had_gap, watch.had_gap = watch.had_gap or not is_safe, not is_safe
+        if had_gap:
+            self._earlier = self.awaited | self.announced
+            self._until_s = session.now() + session.timeout_s
+        elif session.now() >= self._until_s:
+            self._earlier = {}
+        self._forget_those_that_returned(found)
+        self.announced = found
+        self.awaited = {label: old for label, old in self._earlier.items() if label not in found}
+        counted = self.awaited | found
+        oldest_first = sorted((czxid, label, data) for label, (czxid, data) in counted.items())
+        return [(label, data) for _, label, data in oldest_first]
+
+    def left_s(self, watch: Watch) -> float | None:
+        """The seconds after which the members must be read again, if some are awaited."""
+        return max(0.0, self._until_s - watch.session.now()) if self.awaited else None
+
+    def _forget_those_that_returned(self, found: Children) -> None:
+        if self._earlier:
+            new = found.keys() - self._earlier.keys()
+            names = {entries.name_in(label, found[label].data) for label in new}
+            self._earlier = {
+                label: old
+                for label, old in self._earlier.items()
+                if entries.name_in(label, old.data) not in names
+            }

@@ -1,0 +1,206 @@
+"""The locks of a worker's partitions, and the order of its handlers.
+
+A *term* is one attempt to own one partition. It takes the partition's lock, calls `on_gain`, and
+lets `Owner.token` answer. When the ring moves the partition or the lock is lost, it ends those
+answers, calls `on_release` or `on_loss`, and only then gives the lock up. A partition has at most
+one term at a time, also across sessions, so its handlers never overlap.
+
+One thread resumes all terms. It waits neither for the lock service nor for a handler.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import closing
+from contextvars import ContextVar
+from itertools import islice
+from typing import NamedTuple, TypeAlias
+
+from ringleader import limits
+from ringleader._internal.threads import Pool
+from ringleader.errors import CellError, CellUnavailable, MisuseError, SessionLost
+from ringleader.live.worker import Worker, log
+from ringleader.locks.protocol import calls
+from ringleader.locks.protocol.lock import Claim, request
+from ringleader.locks.protocol.session import Session
+from ringleader.locks.protocol.steps import Signal, Steps
+
+#: Takes a partition and its fencing token.
+Handler: TypeAlias = Callable[[int, int], object]
+
+#: So many claims are created at once.  The session's pings wait behind its requests.
+_CREATING_MAX = 64
+#: After a failure, a partition is tried again after this time.
+_PAUSE_S = 1.0
+#: The terms whose handler the present thread or task has come from, and the end of that call.
+_handling: ContextVar[tuple[Terms, Future[bool]]] = ContextVar("ringleader.live handler")
+
+
+class Handlers(NamedTuple):
+    on_gain: Handler | None
+    on_release: Handler | None
+    on_loss: Handler | None
+
+
+class _Term:
+    """A claim, the steps that use it, and the signal for which those wait."""
+
+    def __init__(self, claim: Claim, steps: Steps[None], wake: Callable[[], object]) -> None:
+        self.claim, self._steps, self._wake, self._signal = claim, steps, wake, Signal()
+
+    def resume(self) -> float | None:
+        """Returns the seconds after which it must be resumed again, or None at its end."""
+        with self.claim.session.transport.mutex:
+            self._signal.forget(self._wake)
+            if (wait := next(self._steps, None)) is None:
+                return None
+            self._signal, left_s = wait
+            self._signal.waiters.append(self._wake)
+            return left_s
+
+
+class Terms(Worker):
+    """Owns the partitions that `want` names, as soon as their locks are free.
+
+    claims   for each partition that the worker may serve, its claim, and else None.
+    """
+
+    def __init__(self, title: str, path: bytes, count: int, handlers: Handlers) -> None:
+        super().__init__(title)
+        self.claims: list[Claim | None] = [None] * count
+        self._path, self._handlers = path, handlers
+        self._pool = Pool(
+            limits.CELL_CALLBACK_THREADS_MAX, "ringleader.live handlers", threading.RLock()
+        )
+        self._wanted: tuple[Session | None, frozenset[int]] = None, frozenset()
+        self._terms: dict[int, _Term] = {}
+        self._is_ending, self._has_ended = False, threading.Event()
+        self._said = ""
+
+    def want(self, session: Session, partitions: frozenset[int]) -> None:
+        self._wanted = session, partitions
+        self._wake.set()
+
+    def refuse_a_handler(self) -> None:
+        """Raise an error if the caller is a handler, which would wait for itself in `close`."""
+        terms, call = _handling.get((None, None))
+        if terms is self and call and not call.done():
+            raise MisuseError("a handler cannot close its owner, because that waits for handlers")
+
+    def close(self) -> None:
+        """Give all partitions up, and wait for their handlers."""
+        if self._thread and not self._closed.is_set():
+            self._is_ending = True
+            self._wake.set()
+            self._has_ended.wait()
+        super().close()
+
+    def _after_fork(self) -> None:
+        self._stay_with_the_parent()
+
+    def _step(self) -> None:
+        is_ending, (session, wanted) = self._is_ending, self._wanted
+        sleeps_s = [self._resume(partition) for partition in [*self._terms]]
+        if session and session.state == "safe" and not is_ending:
+            room = _CREATING_MAX - sum(not term.claim.path for term in self._terms.values())
+            for partition in islice(wanted - self._terms.keys(), room):
+                path = calls.child(self._path, b"%d" % partition)
+                claim = Claim(session, request(path, b"", False, None, "kazoo"))
+                self._terms[partition] = _Term(claim, self._term(partition, claim), self._wake.set)
+                sleeps_s.append(self._resume(partition))
+        if not self._pool.resume():  # no thread can be started, as at the exit of Python
+            self._pool.run_here()
+        if is_ending and not self._terms:
+            self._has_ended.set()
+        sleep_s = min(sleeps_s, default=math.inf)
+        self._every_s = sleep_s if sleep_s < math.inf else None
+
+    def _resume(self, partition: int) -> float:
+        if (left_s := self._terms[partition].resume()) is None:
+            del self._terms[partition]
+            return math.inf
+        return left_s
+
+    # --- one term -------------------------------------------------------------------------------
+
+    def _term(self, partition: int, claim: Claim) -> Steps[None]:
+        try:
+            has_served = (yield from self._acquire(partition, claim)) and (
+                yield from self._serve(partition, claim)
+            )
+        finally:
+            claim.withdraw()
+        until_s = claim.session.now() + (0 if has_served else _PAUSE_S)
+        while self._is_wanted(partition, claim) and (left_s := until_s - claim.session.now()) > 0:
+            yield Signal(), left_s
+
+    def _is_wanted(self, partition: int, claim: Claim) -> bool:
+        session, wanted = self._wanted
+        return session is claim.session and partition in wanted and not self._is_ending
+
+    def _acquire(self, partition: int, claim: Claim) -> Steps[bool]:
+        """Wait for the lock while the partition is wanted, and return whether the claim holds."""
+        try:
+            with closing(claim.acquire(math.inf)) as waits:
+                for wait in waits:
+                    yield wait
+                    if not self._is_wanted(partition, claim):
+                        return False
+        except (CellUnavailable, SessionLost):  # the worker's announcement reports these
+            return False
+        except (CellError, ValueError) as error:
+            if self._said != (said := type(error).__name__):  # not once for each partition
+                self._said = said
+                log.warning("%s: %s; trying again", self._title, error)
+            return False
+        self._said = ""
+        return True
+
+    def _serve(self, partition: int, claim: Claim) -> Steps[bool]:
+        """Own a partition until it moves or is lost.  Returns false if it was never gained."""
+        handlers = self._handlers
+
+        def gain() -> bool:
+            # The call may have waited for a thread.
+            is_due = claim.remaining_s > 0 and self._is_wanted(partition, claim)
+            return is_due and self._call(handlers.on_gain, partition, claim)
+
+        def give_up() -> bool:
+            with claim.session.transport.mutex:
+                handler = handlers.on_loss if claim.check_lost() else handlers.on_release
+            return self._call(handler, partition, claim)
+
+        if not (yield from self._in_pool(gain)):
+            return False
+        self.claims[partition] = claim
+        while self._is_wanted(partition, claim) and not claim.check_lost():
+            yield claim.lost, math.inf
+        self.claims[partition] = None
+        yield from self._in_pool(give_up)
+        return True
+
+    def _in_pool(self, job: Callable[[], bool]) -> Steps[bool]:
+        call: Future[bool] = Future()
+
+        def run() -> None:
+            _handling.set((self, call))
+            call.set_result(job())
+            self._wake.set()
+
+        self._pool.add(run)
+        while not call.done():
+            yield Signal(), math.inf
+        return call.result()
+
+    def _call(self, handler: Handler | None, partition: int, claim: Claim) -> bool:
+        """Returns whether the handler has succeeded."""
+        try:
+            if handler:
+                handler(partition, claim.generation)
+        except BaseException:
+            log.exception("%s: a handler failed for partition %d", self._title, partition)
+            return False
+        return True

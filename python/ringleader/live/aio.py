@@ -1,0 +1,170 @@
+"""Exclusive owners and their routers for asyncio, with the names and rules of `ringleader.live`.
+
+::
+
+    async with aio.own(hosts, "/carts", "eu-1", partitions=256, on_gain=load) as owner:
+        token = owner.token("user:42")
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import ssl
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future, wait
+from contextvars import copy_context
+from functools import partial
+from typing import Self, TypeVar
+
+from ringleader._internal.threads import start_thread
+from ringleader.errors import MisuseError
+from ringleader.live import owners
+from ringleader.live._terms import Handler
+from ringleader.live.owners import BaseOwner, BaseRouter
+from ringleader.locks.aio.client import Opening
+from ringleader.locks.protocol.watch import checked
+from ringleader.placement.node import Node
+
+__all__ = ["Owner", "Router", "own", "route"]
+
+_T = TypeVar("_T")
+_Opened = TypeVar("_Opened", owners.Owner, owners.Router)
+#: How often a handler's thread looks whether the loop still runs.
+_LOOK_S = 0.25
+
+
+class Owner(BaseOwner):
+    """The asyncio form of `ringleader.live.Owner`. Leaving its `async with` block closes it."""
+
+    async def close(self) -> None:
+        """Leave the workers, wait for `on_release` of each partition, and hand it over.
+
+        A cancellation ends only the wait.
+        """
+        await asyncio.wrap_future(_in_thread(self._worker.close))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await self.close()
+
+
+class Router(BaseRouter):
+    """The asyncio form of `ringleader.live.Router`. Leaving its `async with` block closes it."""
+
+    async def close(self) -> None:
+        """Stop following. The last answers stay."""
+        await asyncio.wrap_future(_in_thread(self._routes.close))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await self.close()
+
+
+def own(
+    hosts: str | Iterable[str],
+    path: str,
+    node: str | Node,
+    *,
+    partitions: int,
+    on_gain: Handler | None = None,
+    on_release: Handler | None = None,
+    on_loss: Handler | None = None,
+    timeout: float = 10.0,
+    user: str = "default",
+    password: str | None = None,
+    tls: ssl.SSLContext | bool | None = None,
+) -> Opening[Owner]:
+    """The asyncio form of `ringleader.live.own`. Await it, or use it in `async with`.
+
+    Handlers run in the caller's event loop, and may be coroutine functions. The session runs in
+    threads, so a worker whose loop is blocked keeps its partitions.
+    """
+
+    async def opened() -> Owner:
+        join = partial(
+            owners.own,
+            hosts,
+            path,
+            node,
+            partitions=partitions,
+            on_gain=_in_loop(on_gain),
+            on_release=_in_loop(on_release),
+            on_loss=_in_loop(on_loss),
+            timeout=timeout,
+            user=user,
+            password=password,
+            tls=tls,
+        )
+        return Owner((await _open(join))._worker)
+
+    return Opening(opened())
+
+
+def route(
+    hosts: str | Iterable[str],
+    path: str,
+    *,
+    timeout: float = 10.0,
+    user: str = "default",
+    password: str | None = None,
+    tls: ssl.SSLContext | bool | None = None,
+) -> Opening[Router]:
+    """The asyncio form of `ringleader.live.route`. Await it, or use it in `async with`."""
+
+    async def opened() -> Router:
+        follow = partial(
+            owners.route, hosts, path, timeout=timeout, user=user, password=password, tls=tls
+        )
+        return Router((await _open(follow))._routes)
+
+    return Opening(opened())
+
+
+def _in_thread(work: Callable[[], _T]) -> Future[_T]:
+    """Not in the loop's executor, which the handlers that `close` waits for may need."""
+    return start_thread(partial(copy_context().run, work), "ringleader.live")
+
+
+async def _open(make: Callable[[], _Opened]) -> _Opened:
+    """Open something in a thread.  If the caller is cancelled meanwhile, close it again."""
+
+    opening = _in_thread(make)
+
+    def close_unused() -> None:
+        if not opening.exception():
+            opening.result().close()
+
+    try:
+        return await asyncio.wrap_future(opening)
+    except asyncio.CancelledError:
+        _in_thread(close_unused)
+        raise
+
+
+def _in_loop(handler: Handler | None) -> Handler | None:
+    """A handler for threads, which calls `handler` in the running loop and waits for it."""
+    if handler is None:
+        return None
+    checked(handler)
+    loop = asyncio.get_running_loop()
+
+    async def handle(partition: int, token: int) -> None:
+        if inspect.isawaitable(result := handler(partition, token)):
+            await result
+
+    def call(partition: int, token: int) -> None:
+        if loop.is_running():
+            handling = asyncio.run_coroutine_threadsafe(handle(partition, token), loop)
+            while loop.is_running() and not handling.done():
+                wait([handling], _LOOK_S)
+            if handling.done():
+                return handling.result()
+            handling.cancel()
+        raise MisuseError("the event loop has stopped: close the owner before that")
+
+    return call
