@@ -125,7 +125,9 @@ REFUSED = {
     "--encoding utf-16-be": TEXT.encode("utf-16-be"),
     "line 4 is not valid utf-16": TEXT.encode("utf-16")[:-1],
     "--skip-lines 2": b"Title\n\n" + CSV,
-    "try --column 'Id'": b"Id;n\n1;2\n",
+    "'Our users' looks like a title: if the header is line 3": b"Our users,\n,\nn,ID\n1,2\n",
+    "write one of 'Id', 'ID ' exactly": b"Id;ID \n1;2\n",
+    "column 'id', row 3 (line 4) is empty": b"id,n\n,\n1,a\n,b\n",
     "damaged gzip": gzip.compress(CSV)[:-9],
     "damaged bz2": bz2.compress(CSV) + bz2.compress(CSV).replace(b"1AY", b"1AX"),
     "damaged lzma": lzma.compress(CSV)[:-3],
@@ -155,6 +157,8 @@ NOTED = {
     "--no-header": ("k.csv", b"1001\n1002\n"),
     "line 2: the quotes": ("k.csv", b'id\n"Big" Joe\n'),
     "blank rows": ("k.csv", b"id\n1\n\n2\n"),
+    "row 2 (line 3): 'Total' was placed": ("k.csv", b"id\n1\nTotal\n\n"),
+    "line 2: 'SUM:' was placed": ("k.txt", b"1\nSUM:\n"),
     "needs --column": ("k.txt", CSV),
     "--encoding": ("k.txt", b"K\xf6ln\n"),
 }
@@ -172,6 +176,13 @@ def test_what_may_surprise_gets_a_note(run: Run, words: str) -> None:
 @pytest.mark.parametrize(
     ("args", "data", "keys"),
     [
+        ("--column id", b"n; ID \n1;a\n", ["a"]),
+        ("--column id", b"ID,id\na,b\n", ["b"]),
+        ("--column id", b'{"ID": "a"}\n', ["a"]),
+        ("--column id --nulls skip", b'{"ID": "a"}\n{"id": "b"}\n', ["b"]),
+        ("--column ID", parquet(["a"]), ["a"]),
+        ("--column id", b",\nid,n\n,\na,1\n,\n,\n", ["a"]),
+        ("--column id --nulls empty", b"id,n\na,1\n,\n", ["a", ""]),
         ("--column id --nulls empty", b"id,n\n,1\n\na,2\n", ["", "a"]),
         ("--column id", b'id,n\n1,"a\nb" \n2,c\n', ["1", "2"]),
         ("--separator ,", b"a|b\n1|2\n", ["1|2"]),
@@ -407,3 +418,26 @@ def test_toml_with_a_byte_order_mark(tmp_path: Path, encoding: str) -> None:
     path.write_text('\ufeff"Köln" = 1\n', encoding)
     with pytest.raises(RingleaderError, match="Köln"):
         load_config(path)
+
+
+def test_rows_of_empty_cells_are_refused_on_request(run: Run, refused: Refused) -> None:
+    Path("k.csv").write_bytes(b"id,n\n,\na,1\n")
+    assert placed(run, "k.csv --column id --keep-columns") == [["a", "1", RING["a"]]]
+    assert "(line 2) is empty" in refused(*ASSIGN, "k.csv", "--column", "id", "--nulls", "refuse")
+
+
+def test_a_folder_with_the_exact_name_counts_before_a_column_in_capitals(run: Run) -> None:
+    Path("logs/id=a").mkdir(parents=True)
+    Path("logs/id=a/k.csv").write_bytes(b"ID,n\nb,1\n")
+    assert placed(run, "logs --column id") == expected(["a"])
+
+
+def test_a_sheet_with_a_title_and_a_total(run: Run, refused: Refused) -> None:
+    book = pytest.importorskip("openpyxl").Workbook()
+    for row in (["Our users"], [], ["ID ", "visits"], ["a", 1], ["Total", 1]):
+        book.active.append(row)
+    book.save("k.xlsx")
+    told = refused(*ASSIGN, "k.xlsx", "--column", "id")
+    assert "'Our users' looks like a title: if the header is row 3, use --skip-lines 2" in told
+    result = run(*ASSIGN, "k.xlsx", "--column", "id", "--skip-lines", "2")
+    assert "row 5: 'Total' was placed as a key" in result.stderr

@@ -96,7 +96,7 @@ def test_only_a_file_is_suspected_of_being_a_table(names: str, tmp_path: Path) -
         ("Server\na\nb", 1),
         ("name,zone\na,eu", 1),
         ("name,weight,zone\na,1,eu", 1),
-        ("Caches\nname,weight\na,1", 2),
+        ("Caches\nname,weight\na,1", 1),
         ("name,weight\na,1\nb", 3),
         ("name,weight\na,1,5", 2),
         ("name,weight\na,1\nname,weight", 3),
@@ -202,3 +202,26 @@ def test_a_doubtful_name_keeps_its_keys_and_gets_a_note(run: Run, name: str, cau
 def test_ordinary_names_get_no_note(run: Run) -> None:
     names = "caf\u00e9,rack 1,\u7f13\u5b58-1,[::1]:80,10.0.0.1:11211"
     assert "Note" not in run("assign", "-", "--nodes", names, input=KEYS).stderr
+
+
+@pytest.mark.parametrize(
+    ("text", "noted"),
+    [
+        ("sep=,\nname,weight\na,1\nb,2\n", ""),
+        ("sep=|\r\n Server |WEIGHT\r\na|1\r\nb|2\r\n", ""),
+        ("Remarks;Name;Weight\nold;a;1\n;b;2\n;;\n", "these columns were ignored: 'Remarks'."),
+    ],
+)
+def test_tables_as_spreadsheets_save_them(text: str, noted: str) -> None:
+    notes: list[str] = []
+    assert parse_nodes(text, is_file=True, note=notes.append) == [Node("a"), Node("b", 2)]
+    assert "".join(notes) == noted
+
+
+def test_a_title_is_named_and_a_total_gets_a_note(run: Run) -> None:
+    with pytest.raises(NodeError, match=r"'Our fleet' looks like a title, .* header is line 3"):
+        parse_nodes("Our fleet,\n\nname,weight\na,1\n", is_file=True)
+    Path("nodes.txt").write_text("sep=5\nTotal\n", "utf-8")
+    assert read_nodes("nodes.txt") == [Node("sep", 5), Node("Total")]
+    result = run("assign", "-", "--nodes-file", "nodes.txt", input=KEYS)
+    assert "nodes.txt: 'Total' was taken as a node" in result.stderr

@@ -1,6 +1,7 @@
 """Reads CSV (RFC 4180) with any separator.
 
-Blank lines are skipped. An empty cell is a null; the empty key is written "".
+Blank lines are skipped, and so are rows of empty cells unless the user says otherwise. An empty
+cell is a null; the empty key is written "".
 
 Arrow parses the cells, but this module cuts the text into blocks of whole rows. Arrow's streaming
 reader accepts a quote that is never closed, counts no lines, and loses the LF of a quoted CR LF on
@@ -23,7 +24,15 @@ from numpy.typing import NDArray
 
 from ringleader import limits
 from ringleader.cli.files.cells import checked_text
-from ringleader.cli.files.reading import Piece, ReadOptions, arrow_errors, header_of, key_column
+from ringleader.cli.files.reading import (
+    TITLE_ROWS_MAX,
+    Piece,
+    ReadOptions,
+    arrow_errors,
+    header_of,
+    key_column,
+    title_hint,
+)
 from ringleader.cli.files.streams import ENCODING_HINT, InputStream, line_blocks
 from ringleader.errors import FormatError
 
@@ -162,6 +171,12 @@ class _Block:
                 raise
         return [c.chunk(0) if c.num_chunks == 1 else c.combine_chunks() for c in table.columns]
 
+    def has_content(self, width: int) -> NDArray[np.bool_]:
+        """Return for each row whether one of its `width` cells is not empty."""
+        columns = self.parsed(width, list(range(width)))
+        filled = [column.is_valid().to_numpy(zero_copy_only=False) for column in columns]
+        return np.asarray(np.any(filled, axis=0))
+
     def _check_width(self, width: int) -> None:
         """Raise a `FormatError` for the first row that does not have `width` cells."""
         quoted = self._quoted_cell()
@@ -195,7 +210,9 @@ def read_csv(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
     except (UnicodeDecodeError, csv.Error) as error:
         raise FormatError(f"{file}: the header cannot be read: {error}; {ENCODING_HINT}") from None
     names = header_of(cells, how, file)
-    key = key_column(names, how, file, "" if how.column in names else _hint(head, line, how))
+    key = key_column(
+        names, how, file, "" if how.columns_in(names) else _hint(names, head, line, how)
+    )
     if not how.no_header:
         first = _Block(first.data[len(header) :], first.line_at(len(header)), separator, file, how)
     wanted = list(range(len(names))) if how.keep_columns else [key]
@@ -206,16 +223,32 @@ def read_csv(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
         if len(names) == 1 and arrays[0].null_count and not blanks:
             arrays = [arrays[0].drop_null()]
             how.note_blanks(file)
-        keys = arrays[wanted.index(key)]
+        keys, rows = arrays[wanted.index(key)], None
+        count = len(keys)
+        if keys.null_count and how.skips_empty_rows:
+            rows = np.flatnonzero(block.has_content(len(names)))
+            arrays = [array.take(rows) for array in arrays]
+            if len(rows) < count:
+                how.note_blanks(file)
+
+        place = partial(_place, block, done, blanks, rows)
         columns = []
         if how.keep_columns:
             for name, array in zip(names, arrays, strict=True):
                 if how.key_type != "bytes":
-                    array = checked_text(array, partial(block.where, name, done, blanks))
+                    array = checked_text(array, partial(place, name))
                 columns.append((name, array))
-        where = partial(block.where, names[key], done, blanks)
+        keys = arrays[wanted.index(key)]
+        where = partial(place, names[key])
         yield Piece(names[key], keys, where, columns, written="text", untyped=True)
-        done += len(keys)
+        done += count
+
+
+def _place(
+    block: _Block, done: int, blanks: bool, rows: NDArray[np.intp] | None, column: str, index: int
+) -> str:
+    """Describe a cell for a message. `rows` are those of the block that were kept, if not all."""
+    return block.where(column, done, blanks, index if rows is None else int(rows[index]))
 
 
 def _start(texts: Iterator[bytes], how: ReadOptions, file: str) -> tuple[bytes, int, str | None]:
@@ -224,13 +257,15 @@ def _start(texts: Iterator[bytes], how: ReadOptions, file: str) -> tuple[bytes, 
     Return the text from the first row on, that row's line number, and the declared separator.
     """
     number, declared = 0, None
+    is_header_due = how.skips_empty_rows and not how.no_header
+    blank = b"\r\n" + (how.separator or ",;").encode() * is_header_due
     for text in texts:
         for line in _LINE.finditer(text):
             number += 1
             declaration = re.fullmatch(rb'"?sep=([\t !#-~])"?\1*[\r\n]+', line[0], re.I)
             if declaration and declared is None:
                 declared = declaration[1].decode()
-            elif number > how.skip_lines and line[0].strip(b"\r\n"):
+            elif number > how.skip_lines and line[0].strip(blank):
                 return text[line.start() :], number, declared
     raise FormatError(f"{file}: the file is empty; a CSV file needs a header")
 
@@ -253,7 +288,9 @@ def _separator(head: bytes, stream: InputStream, how: ReadOptions) -> str:
     usual = "\t" if stream.suffix == ".tsv" else ","
     rows = {each: _first_row(head, each, how) for each in usual + ",;\t|"}
     if not how.no_header:
-        return max(rows, key=lambda each: np.inf if how.column in rows[each] else len(rows[each]))
+        exact = [each for each, row in rows.items() if how.column in row]
+        ranks = {each: (bool(how.columns_in(row)), len(row)) for each, row in rows.items()}
+        return exact[0] if exact else max(rows, key=ranks.__getitem__)
     others = [each for each, row in rows.items() if each != usual and len(row) > 1]
     if others and usual == ",":  # .tsv names its separator, .csv does not
         raise FormatError(
@@ -263,12 +300,12 @@ def _separator(head: bytes, stream: InputStream, how: ReadOptions) -> str:
     return usual
 
 
-def _hint(head: bytes, first: int, how: ReadOptions) -> str:
+def _hint(names: list[str], head: bytes, first: int, how: ReadOptions) -> str:
     """Return advice for the error that the key column is not in the header."""
-    lines = head[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)[1:50]
-    for above, line in enumerate(lines, first):
-        if any(how.column in _first_row(line, each, how) for each in ",;\t|"):
-            return f"; if the header is line {above + 1}, use --skip-lines {above}"
+    lines = head[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)[1:TITLE_ROWS_MAX]
+    for number, line in enumerate(lines, first + 1):
+        if any(how.columns_in(_first_row(line, each, how)) for each in ",;\t|"):
+            return title_hint(names, "line", number)
     return "; if these are wrong, see --separator, --skip-lines and --no-header"
 
 

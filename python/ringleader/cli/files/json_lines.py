@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import chain
 from typing import Any
 
@@ -37,6 +38,10 @@ def read_json_lines(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
     first = next(blocks, [])
     names = list(dict.fromkeys(name for _, row in first for name in row))
     name = how.column or (names[key_column(names, how, stream.name)] if first else "key")
+    # Later rows may have the exact name. With `--nulls`, those decide, and these have no key.
+    is_absent = all(_field(row, name) is _ABSENT for _, row in first)
+    if is_absent and how.nulls == "refuse" and not how.keyless and how.columns_in(names):
+        name = names[key_column(names, how, stream.name)]
     prefix = f"{stream.name}: column {name!r}, line"
     kind: type | None = None  # of the first key
 
@@ -66,7 +71,8 @@ def read_json_lines(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
                 break
             yield batch
         if not seen:
-            key_column(names, how, stream.name, "; a nested field is written user.id")
+            exact = replace(how, is_column_exact=True)
+            key_column(names, exact, stream.name, "; a nested field is written user.id")
 
     for piece in pieces_of(batches(), name, prefix, how):
         piece.written = "int" if kind is int else "text"

@@ -12,6 +12,10 @@ from ringleader.errors import ColumnNotFound, FormatError, nearest
 
 KEY_TYPES = ("text", "bytes", "int", "uint")
 NULLS = ("refuse", "skip", "keep", "empty")
+#: The label of a table's last row that sums up the others.
+TOTAL = re.compile(r"(?i)((grand |sub)?totals?|sum):?")
+#: So many rows below a title are searched for the header.
+TITLE_ROWS_MAX = 50
 
 #: A `pyarrow.Array`, or a list of bytes or ints where pyarrow is not installed.
 Cells: TypeAlias = Any
@@ -47,8 +51,21 @@ class ReadOptions:
     to_sheet: bool = False
     #: The key is in the name of a folder, so any column will do to count the rows.
     keyless: bool = False
+    #: The user has not given `nulls`, so rows of a table without any content are skipped.
+    skips_empty_rows: bool = False
+    #: `column` matches only the same letter case and spaces.
+    is_column_exact: bool = False
     #: The notes that are printed at the end of the run: one sentence for each topic.
     notes: dict[str, str] = field(default_factory=dict)
+
+    def columns_in(self, names: Sequence[str]) -> list[int]:
+        """Return the indices of the names that equal `column`, or else of those that differ from
+        it only in letter case and in spaces around them."""
+        exact = [at for at, name in enumerate(names) if name == self.column]
+        if exact or self.column is None or self.is_column_exact:
+            return exact
+        wanted = self.column.strip().casefold()
+        return [at for at, name in enumerate(names) if name.strip().casefold() == wanted]
 
     def note_blanks(self, file: str) -> None:
         """Add a note for the user that blank rows of `file` were skipped."""
@@ -98,17 +115,26 @@ def key_column(names: list[str], how: ReadOptions, file: str, hint: str = "") ->
         raise ColumnNotFound(
             f"{file}: choose one of the {len(names)} columns with --column: {listed(names)}{hint}"
         )
-    if how.column not in names:
+    found = how.columns_in(names)
+    if not found:
         hint = nearest(how.column, names) + hint
-        for name in names:
-            if name.strip().casefold() == how.column.strip().casefold():
-                hint = f"; try --column {name!r}"
         raise ColumnNotFound(
             f"{file}: no column {how.column!r}; the columns are {listed(names)}{hint}"
         )
-    if (count := names.count(how.column)) > 1:
-        raise ColumnNotFound(f"{file}: {count} columns are named {how.column!r}")
-    return names.index(how.column)
+    if len(found) > 1:
+        spellings = [*dict.fromkeys(names[at] for at in found)]
+        advice = f": write one of {listed(spellings)} exactly" * (len(spellings) > 1)
+        raise ColumnNotFound(f"{file}: {len(found)} columns are named {how.column!r}{advice}")
+    return found[0]
+
+
+def title_hint(title: Sequence[str], unit: str, number: int) -> str:
+    """Return advice for a first row, with the cells `title`, above a header with this number."""
+    text = " ".join(filter(None, title))[:80]
+    return (
+        f"; {text!r} looks like a title: if the header is {unit} {number}, "
+        f"use --skip-lines {number - 1}"
+    )
 
 
 def header_of(cells: list[str], how: ReadOptions, file: str) -> list[str]:

@@ -21,7 +21,7 @@ from ringleader.cli.files.json_lines import read_json_lines
 from ringleader.cli.files.keytypes import AGREE_HINT, keys_of
 from ringleader.cli.files.lines import read_lines
 from ringleader.cli.files.paths import Input
-from ringleader.cli.files.reading import Cells, Piece, ReadOptions, arrow_errors, listed
+from ringleader.cli.files.reading import TOTAL, Cells, Piece, ReadOptions, arrow_errors, listed
 from ringleader.cli.files.streams import InputStream
 from ringleader.cli.files.whole_floats import WholeFloats
 from ringleader.cli.files.workbook import read_workbook
@@ -68,7 +68,9 @@ def read_batches(
     floats = WholeFloats(how, len(inputs))
     for index, each in enumerate(inputs):
         floats.start_file()
+        total = ""
         for file, piece in _partitioned(each, how, stdin):
+            total = _total_in(piece) if len(piece.keys) else total
             piece.keys = floats.keys_of(piece)
             batch = _batch(piece, how, file)
             null_count += len(piece.keys) - len(batch.keys)
@@ -87,11 +89,24 @@ def read_batches(
             if piece.fraction is not None:
                 batch.fraction = (index + piece.fraction) / len(inputs)
             yield batch
+        if total:
+            how.notes.setdefault("total", total)
     if not model:  # the last batch has no rows, but it names the columns
         yield batch
     if null_count:
         fate = "skipped" if how.nulls == "skip" else "kept, with no node"
         how.notes["nulls"] = f"{null_count:,} row{'s' * (null_count != 1)} without a key {fate}."
+
+
+def _total_in(piece: Piece) -> str:
+    """Return a note if the last of these rows of a text file or a sheet looks like a sum."""
+    last = piece.keys[-1] if piece.untyped else None
+    key = last if last is None or isinstance(piece.keys, list) else last.as_py()
+    text = key.decode(errors="replace") if isinstance(key, bytes) else ""
+    if not TOTAL.fullmatch(text.strip()):
+        return ""
+    place = piece.where(len(piece.keys) - 1)
+    return f"{place}: {text!r} was placed as a key; if it is the sum of the table, remove that row."
 
 
 def _pieces(path: str, how: ReadOptions, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
@@ -118,6 +133,7 @@ def _partitioned(each: Input, how: ReadOptions, stdin: BinaryIO) -> Iterator[tup
     """Yield a file's rows in chunks, and add the columns whose values are only in the names of its
     folders, such as `day=1`."""
     if how.column in each.partition:
+        how = replace(how, is_column_exact=True)  # the folder has exactly that name
         try:
             next(_pieces(each.path, replace(how, nulls="refuse", keep_columns=False), stdin))
         except ColumnNotFound:

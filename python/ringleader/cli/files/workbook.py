@@ -14,7 +14,15 @@ from typing import Any
 from ringleader import limits
 from ringleader.cli.files.cells import Cell, Heading, text_of
 from ringleader.cli.files.number_formats import pads_with_zeros, shown_number, shown_text
-from ringleader.cli.files.reading import Piece, ReadOptions, header_of, key_column, listed
+from ringleader.cli.files.reading import (
+    TITLE_ROWS_MAX,
+    Piece,
+    ReadOptions,
+    header_of,
+    key_column,
+    listed,
+    title_hint,
+)
 from ringleader.cli.files.records import Records, key_text, pieces_of
 from ringleader.cli.files.streams import InputStream
 from ringleader.cli.files.xlsx import Row, Workbook, escape_left_in, time_kind, unescaped
@@ -35,7 +43,13 @@ def read_workbook(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
     if first is None:
         raise FormatError(f"{file}: the sheet is empty")
     names = header_of(_headings(first[1], how), how, file)
-    key = key_column(names, how, file, "; if these are wrong, see --skip-lines and --no-header")
+    hint = "; if these are wrong, see --skip-lines and --no-header"
+    if how.column is not None and not (how.keyless or how.columns_in(names)):
+        for number, row, _ in islice(rows, TITLE_ROWS_MAX):
+            if row and how.columns_in(_headings(row, how)):
+                hint = title_hint(names, "row", number)
+                break
+    key = key_column(names, how, file, hint)
     prefix = f"{file}: column {names[key]!r}, row"
 
     def batches() -> Iterator[Records]:

@@ -16,6 +16,7 @@ from typing import IO, Any
 
 import click
 import numpy as np
+from click.core import ParameterSource
 from numpy.typing import NDArray
 
 from ringleader.cli.as_json import json_option, print_json
@@ -25,7 +26,7 @@ from ringleader.cli.files.sinks import Sink, WriteOptions, check_output, open_si
 from ringleader.cli.files.source import Batch, read_batches
 from ringleader.cli.files.streams import FORMATS
 from ringleader.cli.progress import Bar, working
-from ringleader.cli.rings.names import noted
+from ringleader.cli.rings.names import note, noted
 from ringleader.cli.rings.node_lists import parse_nodes, read_nodes
 from ringleader.cli.words import PATH
 from ringleader.errors import SettingError
@@ -105,7 +106,7 @@ def ring_of(
         )
     if ring is None:
         return HashRing(
-            parse_nodes(nodes or "") if nodes_file is None else read_nodes(nodes_file),
+            parse_nodes(nodes or "") if nodes_file is None else read_nodes(nodes_file, note),
             vnodes=160 if vnodes is None else vnodes,
             hash=hash or "xxh3",
             seed=0 if seed is None else seed,
@@ -244,7 +245,8 @@ def _report(
     default="refuse",
     show_default=True,
     help="Rows with a null or an empty cell as key. 'keep' writes them without a node. "
-    "'empty' takes an empty cell for the empty key.",
+    "'empty' takes an empty cell for the empty key. Without this option, rows of a table that "
+    "have no content at all are skipped.",
 )
 @click.option(
     "--format", type=click.Choice(FORMATS), help="Format of KEYS.  [default: by content and suffix]"
@@ -366,6 +368,8 @@ def assign(
     writing = WriteOptions(output, node_columns, ring.names, force, guard_formulas, nullable)
     ints_are_text = getattr(ring, "int_keys", None) == "text"
     to_sheet = writing.suffix == ".xlsx"
+    nulls_source = click.get_current_context().get_parameter_source("nulls")
+    options["skips_empty_rows"] = nulls_source == ParameterSource.DEFAULT
     reading = ReadOptions(
         **options, typed=writing.typed, to_sheet=to_sheet, ints_are_text=ints_are_text
     )
@@ -394,5 +398,5 @@ def assign(
             )
     stdout.flush()
     _report(ring, counts, time.perf_counter() - begun, stderr=output == "-", as_json=as_json)
-    for note in reading.notes.values():
-        click.echo(f"Note: {note}", err=True)
+    for sentence in reading.notes.values():
+        note(sentence)

@@ -28,9 +28,13 @@ def noted(locator: _Locator) -> _Locator:
     """Print a note for each kind of doubtful name that `locator` has, and return `locator`."""
     if isinstance(locator, JumpHash) and locator.is_numbered:  # it may have a billion names
         return locator
-    for note in doubts(locator.names):
-        click.echo(f"Note: {note}", err=True)
+    for doubt in doubts(locator.names):
+        note(doubt)
     return locator
+
+
+def note(sentence: str) -> None:
+    click.echo(f"Note: {sentence}", err=True)
 
 
 def doubts(names: Iterable[str]) -> list[str]:

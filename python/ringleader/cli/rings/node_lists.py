@@ -11,10 +11,12 @@ from __future__ import annotations
 import codecs
 import csv
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import NamedTuple
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import islice
+from typing import NamedTuple, TypeAlias
 
+from ringleader.cli.files.reading import TITLE_ROWS_MAX, TOTAL
 from ringleader.errors import FormatError, LimitError, NodeError, WeightError
 from ringleader.limits import NODES_FILE_BYTES_MAX
 from ringleader.placement import Node
@@ -27,7 +29,9 @@ _WEIGHT_HEADINGS = ("weight", "weights")
 _NAME_HEADING = re.compile(
     r"(?i)(node|server|host|machine|instance|backend|shard)([ _-]?(name|id))?s?|names?|address|ip"
 )
-_TOTAL = re.compile(r"(?i)((grand |sub)?totals?|sum):?")
+#: Columns that would decide where keys go, so that a table must not be read without them.
+_SETTING_HEADING = re.compile(r"(?i)dc|data[ _-]?cent(er|re)|region|zone|az|rack|port|tags?")
+_SEPARATOR_LINE = re.compile(r'(?i)"?sep=([,;|\t])"?[,;\t]*')
 #: A number as a spreadsheet may show it.
 _CELL_NUMBER = re.compile(r"[-+]?[.,]?[0-9]+([.,][0-9]*)?([eE][-+]?[0-9]+)? ?%?")
 _THOUSANDS = re.compile(r"[1-9][0-9]{0,2}[.,][0-9]{3}")
@@ -38,8 +42,15 @@ _MARKUP = re.compile(
 )
 _IPV6 = re.compile(r"(?i)\[[0-9a-f.]*(:[0-9a-f.]*){2,}(%[\w.-]+)?\]|[0-9a-f:]*::")
 
+#: Takes a sentence about something that was read, but may not be what the user has meant.
+Note: TypeAlias = Callable[[str], object]
 
-def parse_nodes(text: str, *, is_file: bool = False) -> list[Node]:
+
+def _unsaid(sentence: str) -> None:
+    """The `Note` of a caller that shows none."""
+
+
+def parse_nodes(text: str, *, is_file: bool = False, note: Note = _unsaid) -> list[Node]:
     """Parse nodes with optional weights: `a,b=2,c=0.5`, `a b=2 c=0.5`, or the lines of a file.
 
     Raises:
@@ -49,7 +60,7 @@ def parse_nodes(text: str, *, is_file: bool = False) -> list[Node]:
     if re.match(r"""\s*(\[\s*["']|\{)""", text):
         raise NodeError(f"the list of nodes looks like JSON; {_FORM}")
     if "\n" in text or "\r" in text:
-        return _of_lines(text, is_file)
+        return _of_text(text, is_file, note)
     words = text.split()
     if "," in text or len(words) < 2:
         return [_node(item.strip()) for item in text.split(",")]
@@ -59,7 +70,7 @@ def parse_nodes(text: str, *, is_file: bool = False) -> list[Node]:
     return [_node(word) for word in words]
 
 
-def read_nodes(path: str) -> list[Node]:
+def read_nodes(path: str, note: Note = _unsaid) -> list[Node]:
     """Read a text file of nodes. It is UTF-8, or UTF-16 with a byte order mark.
 
     Raises:
@@ -72,24 +83,59 @@ def read_nodes(path: str) -> list[Node]:
         raise LimitError(f"{path}: a list of nodes may have at most {NODES_FILE_BYTES_MAX:,} bytes")
     is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        return parse_nodes(data.decode("utf-16" if is_wide else "utf-8") + "\n", is_file=True)
+        text = data.decode("utf-16" if is_wide else "utf-8") + "\n"
+        return parse_nodes(text, is_file=True, note=lambda sentence: note(f"{path}: {sentence}"))
     except UnicodeDecodeError:
         raise FormatError(f"{path} is not text in UTF-8") from None
     except (NodeError, WeightError, LimitError) as error:
         raise type(error)(f"{path}: {error}") from None
 
 
-def _of_lines(text: str, is_file: bool) -> list[Node]:
+def _of_text(text: str, is_file: bool, note: Note) -> list[Node]:
     lines = {
         number: line
         for number, whole in enumerate(re.split(r"\r\n?|\n", text), 1)
         if (line := _COMMENT.sub("", whole)).replace(",", "").replace(";", "").strip()
     }
     first = next(iter(lines), 0)
-    with _at_line(first):
-        table = _Table.under(lines[first]) if lines else None
-    if table is not None:
+    declared = _SEPARATOR_LINE.fullmatch(lines.get(first, ""))
+    if declared:
         del lines[first]
+    delimiter = declared[1] if declared else None
+    try:
+        return _of_lines(lines, delimiter, is_file, note)
+    except (NodeError, WeightError):
+        _refuse_a_title(lines, delimiter)
+        raise
+
+
+def _refuse_a_title(lines: dict[int, str], delimiter: str | None) -> None:
+    """Raise an error that names the first line, if only a later one is the header of a table."""
+    first = next(iter(lines), 0)
+    for number, line in islice(lines.items(), TITLE_ROWS_MAX):
+        table = None
+        with suppress(NodeError):
+            table = _Table.under(line, delimiter)
+        if table and number == first:
+            return
+        if table:
+            raise NodeError(
+                f"line {first}: {lines[first].strip(' ,;')[:80]!r} looks like a title, and the "
+                f"header is line {number}; put a # before each line above the header"
+            ) from None
+
+
+def _of_lines(
+    lines: dict[int, str], delimiter: str | None, is_file: bool, note: Note
+) -> list[Node]:
+    """Parse the lines that have content, by their numbers."""
+    first = next(iter(lines), 0)
+    with _at_line(first):
+        table = _Table.under(lines[first], delimiter) if lines else None
+    if table is not None:
+        lines = {number: line for number, line in lines.items() if number != first}
+        if table.ignored:
+            note(f"these columns were ignored: {', '.join(map(repr, table.ignored.values()))}.")
     may_have_rows = is_file and table is None and len(lines) > 1
     nodes = []
     for number, line in lines.items():
@@ -100,6 +146,8 @@ def _of_lines(text: str, is_file: bool) -> list[Node]:
         raise NodeError(f"line {first}: {_headless(lines[first])}")
     if not nodes:
         raise NodeError("the list names no node")
+    if TOTAL.fullmatch(last := nodes[-1].name):
+        note(f"{last!r} was taken as a node; if it is the sum of a table, remove that line.")
     return nodes
 
 
@@ -155,35 +203,40 @@ def _headless(line: str) -> str:
 
 
 class _Table(NamedTuple):
-    """The delimiter of a table of names and weights, and the positions of these two columns."""
+    """The delimiter of a table of names and weights, and the positions of its columns."""
 
     delimiter: str
     name: int
     weight: int
+    #: The headings of further columns, such as remarks, by their positions.
+    ignored: dict[int, str]
 
     @classmethod
-    def under(cls, line: str) -> _Table | None:
+    def under(cls, line: str, delimiter: str | None) -> _Table | None:
         """Return the table of which `line` is the header, or None if it has no column `weight`."""
-        delimiter = next((each for each in "\t;" if each in line.strip()), ",")
-        headings = {at: cell.lower() for at, cell in enumerate(_cells(line, delimiter)) if cell}
-        weights = [at for at, heading in headings.items() if heading in _WEIGHT_HEADINGS]
+        delimiter = delimiter or next((each for each in "\t;" if each in line.strip()), ",")
+        others = {at: cell for at, cell in enumerate(_cells(line, delimiter)) if cell}
+        weights = [at for at, heading in others.items() if heading.lower() in _WEIGHT_HEADINGS]
         if not weights:
             return None
-        if len(headings) != 2 or len(weights) != 1:
+        del others[weights[0]]
+        names = [at for at in others if len(others) == 1 or _NAME_HEADING.fullmatch(others[at])]
+        has_settings = len(others) > 1 and any(map(_SETTING_HEADING.fullmatch, others.values()))
+        if len(names) != 1 or len(weights) != 1 or has_settings:
             raise NodeError(
-                f"the header {line.strip()[:80]!r} must have two columns, the names and `weight`; "
+                f"the header {line.strip()[:80]!r} must have one column `name` and one `weight`; "
                 "for zones and other settings, pass a ring file with --ring"
             )
-        (name,) = headings.keys() - weights
-        return cls(delimiter, name, weights[0])
+        del others[names[0]]
+        return cls(delimiter, names[0], weights[0], others)
 
     def node(self, line: str) -> Node:
         """Parse a row."""
         cells = {at: cell for at, cell in enumerate(_cells(line, self.delimiter)) if cell}
-        if cells.keys() != {self.name, self.weight}:
+        if cells.keys() - self.ignored.keys() != {self.name, self.weight}:
             raise NodeError(f"{line.strip()[:80]!r} must have a name and a weight, as the header")
         name, weight = cells[self.name], cells[self.weight]
-        if _TOTAL.fullmatch(name):
+        if TOTAL.fullmatch(name):
             raise NodeError(f"{name!r} looks like the sum of a table; remove that row")
         if _THOUSANDS.fullmatch(weight) and ("," in weight or self.delimiter != ","):
             raise WeightError(
