@@ -1,9 +1,11 @@
 """setup.py compiles what has changed, and only that. These tests give it a tiny package."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -151,3 +153,10 @@ def test_an_error_fails_the_build_and_is_not_cached(package, name, old):
     package.edit(name, old, "misspelt")
     assert "misspelt" in package.build(status=1)
     assert sorted(package.cache.iterdir()) == cached
+
+
+def test_all_environments_have_the_same_hypothesis() -> None:
+    """conftest.py uses its internals."""
+    files = ["pyproject.toml", ".ci/wheel", ".ci/lowest"]
+    texts = "".join((ROOT / name).read_text("utf-8") for name in files)
+    assert set(re.findall(r"hypothesis[=.\d]*", texts)) == {f"hypothesis=={version('hypothesis')}"}
