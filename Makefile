@@ -94,7 +94,7 @@ search: soak-set-up
 		-o faulthandler_timeout=0 $(ARGS)
 
 soak-set-up: build
-	@$(INSTALL) --group web --group lint
+	@$(INSTALL) --group web --group lint --group docs
 	@.ci/frameworks --install
 	@.ci/kubernetes
 
@@ -132,7 +132,7 @@ compared: build
 	$(VENV)/bin/python -m ringleader compare consensus --json build/consensus.json --force $(ARGS)
 	$(VENV)/bin/python docs/generate.py --compared build/consensus.json
 
-docs: build
+docs: $(TOOLS)
 	$(INSTALL) --group docs
 	$(VENV)/bin/python -m sphinx -W --keep-going -q -b html docs build/docs
 	@echo "open build/docs/index.html"
