@@ -64,7 +64,7 @@ def surface(source: Path) -> set[str]:
 
 
 @pytest.mark.soak
-@pytest.mark.ci(f"{TWELFTH}-ringleader.storage.DurableLog.salvage")
+@pytest.mark.ci(f"{TWELFTH}-ringleader.HashRing.handoffs(limit=)")
 @pytest.mark.parametrize(
     ("commit", "sample"),
     [
@@ -77,7 +77,7 @@ def surface(source: Path) -> set[str]:
         (NINTH, "ringleader cluster split --force"),
         (TENTH, "ringleader.HashRing.set_nodes"),
         (ELEVENTH, "ringleader.HashRing.handoffs(limit=)"),
-        (TWELFTH, "ringleader.storage.DurableLog.salvage"),
+        (TWELFTH, "ringleader.HashRing.handoffs(limit=)"),
     ],
 )
 def test_methods_arguments_and_flags_stay(tmp_path: Path, commit: str, sample: str) -> None:
