@@ -46,6 +46,10 @@ static int detect(void) {
     cpuid(7, 0, r);
     const uint32_t bmi1 = 1u << 3, avx2 = 1u << 5, bmi2 = 1u << 8;
     if ((r[1] & avx2) == 0 || (r[1] & bmi1) == 0 || (r[1] & bmi2) == 0) return RL_SIMD_SCALAR;
+#ifdef RL_EMULATES_AVX512 /* only in the build of .ci/emulated */
+    has_vpclmulqdq = 1;
+    return RL_SIMD_AVX512;
+#endif
     const uint32_t f = 1u << 16, dq = 1u << 17, bw = 1u << 30, vl = 1u << 31;
     const uint32_t wanted = f | dq | bw | vl;
     if ((states & 0xE6) != 0xE6 || (r[1] & wanted) != wanted) return RL_SIMD_AVX2;

@@ -5,7 +5,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from support.needs import needs_root
+from support.needs import needs_micromamba, needs_root
+
+from ringleader import kernels
 
 pytestmark = pytest.mark.soak
 
@@ -27,6 +29,15 @@ def test_the_lowest_versions_of_all_dependencies():
 @pytest.mark.parametrize("tiers", ["not soak", "soak"])
 def test_the_kernels_under_the_sanitizers(tiers):
     check(".ci/sanitize", "-m", tiers)
+
+
+def test_the_kernels_for_avx512_in_emulation():
+    if kernels.simd_supported() == "avx512":
+        pytest.skip("This CPU has AVX-512, so the other tests run those kernels on hardware.")
+    if kernels.simd_supported() != "avx2":
+        pytest.skip("The emulation of AVX-512 needs a CPU with AVX2.")
+    needs_micromamba()
+    check(".ci/emulated")
 
 
 def test_the_public_api_in_plain_python():

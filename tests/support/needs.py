@@ -78,7 +78,7 @@ def needs(*names: str) -> None:
 
 def needs_micromamba() -> None:
     if not is_installed("micromamba"):
-        give_up("Kubernetes comes from conda-forge: install micromamba")
+        give_up("This test takes packages from conda-forge: install micromamba")
 
 
 def needs_helm() -> None:
