@@ -86,7 +86,7 @@ PATHS_IN_CHART = {
 }
 KNOWN_LIBRARIES = ("fastring", "uhashring", "cassandra-driver")
 
-#: The performance page shows all of this section.
+#: The performance page shows the rows of this section that have a peer.
 RESERVATIONS = Section("Reservations and batches", ("inventory",))
 
 SECTIONS = (

@@ -81,10 +81,11 @@ class Summary:
             lines.append(beside(row, row.best_peer, self._versions))
             lines += [["", "", *beside(it, it.best_peer, self._versions)[2:]] for it in more]
         lacking = [name for name in run.lacking if suite_of(name) not in ONLY_IN_TABLES]
+        reservations = [row for row in rows_of(run, RESERVATIONS) if row.best_peer]
         return {
             "Origin": paragraphs(origin(run), left_out(lacking)),
             "Headlines": table(PEER_HEAD, lines),
-            RESERVATIONS.title: tables(RESERVATIONS, rows_of(run, RESERVATIONS), self._versions),
+            RESERVATIONS.title: tables(RESERVATIONS, reservations, self._versions),
             "Losses": self._losses() or "ringleader lost none in this run.",
             "Jobs": self._jobs.text() or NOT_MEASURED,
             "Latency": self._latency() if run.cases(LATENCY_CASE) else NOT_MEASURED,
