@@ -6,7 +6,7 @@ from libc.stdint cimport uint32_t, uint64_t
 from csrc.balance cimport (
     RL_BALANCE_BITS, rl_balance, rl_balance_ask, rl_balance_change, rl_balance_delete,
     rl_balance_edit, rl_balance_free, rl_balance_id, rl_balance_init, rl_balance_insert,
-    rl_balance_load, rl_balance_net_edits, rl_balance_store,
+    rl_balance_load, rl_balance_net_edits, rl_balance_node, rl_balance_point, rl_balance_store,
 )
 
 import numpy as np
@@ -70,6 +70,21 @@ cdef class Balancer:
 
     def __dealloc__(self):
         rl_balance_free(&self._balance)
+
+    @property
+    def nbytes(self):
+        """Bytes of its points, nodes and working memory. Any thread may ask.
+
+        The lists of the nodes' points count with what they hold, and not with their spare room.
+        """
+        cdef const rl_balance *balance = &self._balance
+        return (
+            balance.point_room * sizeof(rl_balance_point)
+            + balance.point_count * (sizeof(uint32_t) + sizeof(uint64_t))
+            + balance.node_count * sizeof(rl_balance_node)
+            + balance.range_room * 3 * sizeof(uint64_t)  # a size, a token and a point
+            + balance.edit_room * sizeof(rl_balance_edit)
+        )
 
     cdef int _ask(self, uint32_t node, uint64_t weight, uint32_t count) except -1:
         _check_asked(weight, count)

@@ -2,6 +2,8 @@ from libc.stdint cimport int32_t, uint32_t, uint64_t
 
 cdef extern from "balance.h" nogil:
     enum: RL_BALANCE_BITS
+    ctypedef struct rl_balance_point:
+        pass
     ctypedef struct rl_balance_node:
         uint64_t weight
         uint32_t have
@@ -16,6 +18,10 @@ cdef extern from "balance.h" nogil:
         uint64_t points_max
         rl_balance_edit *edits
         size_t edit_count
+        size_t node_count
+        uint32_t point_room
+        size_t range_room
+        size_t edit_room
     int rl_balance_init(rl_balance *balance, size_t node_count, uint64_t points_max) noexcept
     int rl_balance_load(
         rl_balance *balance, const uint64_t *tokens, const uint32_t *owners, size_t count

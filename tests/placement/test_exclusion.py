@@ -607,6 +607,14 @@ def test_nbytes_counts_prepared_tables_and_the_spare_until_they_go() -> None:
     assert ring.nbytes >= 2 * alone or not getattr(sys, "_is_gil_enabled", lambda: True)()
 
 
+@pytest.mark.skipif(kernels.PURE, reason="the reference has no buffers")
+def test_nbytes_counts_what_a_balanced_ring_keeps_for_its_next_change() -> None:
+    ring = HashRing(map(str, range(50)), placement="balanced")
+    ring.add_node("new")
+    tables = ring.table.nbytes + ring.table.state.spare_bytes
+    assert 52 <= (ring.nbytes - tables) / ring.point_count < 400
+
+
 # --- a collection that changes meanwhile --------------------------------------------------------
 
 

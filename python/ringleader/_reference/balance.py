@@ -28,6 +28,8 @@ ROOM = 4
 class Balancer:
     """A circle of points that can be changed again and again."""
 
+    nbytes = 0  # it has no buffers, but only objects
+
     def __init__(
         self,
         tokens: NDArray[np.uint64],

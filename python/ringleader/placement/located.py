@@ -19,7 +19,7 @@ from ringleader.errors import (
     SpaceError,
     TooFewNodes,
 )
-from ringleader.placement.bases import DIRECT, Placer, RingPlacer, TableLocator, position_in
+from ringleader.placement.bases import DIRECT, Placer, TableLocator, position_in
 from ringleader.placement.bases import position_of as position_of
 from ringleader.placement.node import Node, replaced, sorted_nodes
 from ringleader.placement.values import checked_int as checked_int
@@ -97,13 +97,16 @@ class Located(TableLocator):
     def nbytes(self) -> int:
         """The size in bytes of all lookup tables that the locator keeps.
 
-        That includes the tables for replica policies and for excluded nodes, and the spare table
-        that makes the next change of a ring faster.
+        That includes the tables for replica policies and for excluded nodes, and what a ring keeps
+        to make its next change faster.
         """
         table = self.table
         others = () if table.exclusions is None else exclusion.derived_tables(table)
-        spare = table.state.spare_bytes if _is_ring(table) else 0
-        return spare + sum(map(_bytes_of, (table, *others)))
+        return sum(map(_bytes_of, (table, *others))) + self._bytes_for_changes()
+
+    def _bytes_for_changes(self) -> int:
+        """The bytes that are kept only to make the next change faster."""
+        return 0
 
     def __len__(self) -> int:
         return len(self.table.nodes)
@@ -653,12 +656,6 @@ class Located(TableLocator):
     def __reduce__(self) -> tuple[typing.Any, ...]:
         kind: typing.Any = type(self)
         return (kind.from_bytes, (kind.to_bytes(self),))
-
-
-def _is_ring(
-    table: Placer,
-) -> typing.TypeGuard[RingPlacer]:
-    return table.is_ring
 
 
 def _bytes_of(table: Placer) -> int:

@@ -131,6 +131,9 @@ class PointRing(CopyMixin, PlacerLocator):
             self._publish(kernels.placer.Placer(state, nodes, state.names))
         return state is not None
 
+    def _bytes_for_changes(self) -> int:
+        return self.table.state.spare_bytes
+
     # --- properties -----------------------------------------------------------------------------
 
     @property

@@ -458,6 +458,10 @@ class HashRing(PointRing):
         self._publish(draft.table)
         self._kept = draft._kept
 
+    def _bytes_for_changes(self) -> int:
+        balancers = [balancer for _, balancer in self._kept.copy()]
+        return super()._bytes_for_changes() + sum(balancer.nbytes for balancer in balancers)
+
     def _put(self, nodes: tuple[Node, ...], points: balanced.Points) -> None:
         """Publish a table with these points."""
         _, hash_name, seed = self._settings
