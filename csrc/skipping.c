@@ -50,11 +50,33 @@ static void unmark(const uint32_t *row, size_t count, uint64_t *seen) {
 
 /* --- a ring --------------------------------------------------------------------------------- */
 
+/* Fill a short row from the next few points, if their first nodes that are left are distinct. That
+ * is mostly so, and unlike a walk, it has no branch that is hard to predict. */
+RL_INLINE int short_ring_row(const rl_skipping *state, size_t point, size_t wanted, uint32_t *row) {
+    enum { POINTS = 8 }; /* below RL_OWNERS_PAD */
+    const rl_ring_view *view = state->placer.inner->ring;
+    const uint32_t *ids = view->ring->owners + point;
+    uint32_t left[POINTS];
+    size_t count = 0, repeats = 0;
+    for (size_t at = 0; at < POINTS; at++) {
+        const uint32_t position = left[count] = view->ranks[ids[at]];
+        count += is_excluded(state, position) ^ 1;
+    }
+    if (count < wanted) return 0;
+    for (size_t r = 0; r < wanted; r++) {
+        for (size_t before = 0; before < r; before++) repeats |= left[before] == left[r];
+        row[r] = left[r];
+    }
+    return !repeats;
+}
+
 static void ring_row(const rl_skipping *state, uint64_t hash, size_t wanted, uint32_t *row,
                      uint64_t *seen) {
     const rl_ring_view *view = state->placer.inner->ring;
     const rl_ring *ring = view->ring;
     size_t point = rl_ring_find(ring, hash);
+    if (wanted == 2 && short_ring_row(state, point, 2, row)) return;
+    if (wanted == 3 && short_ring_row(state, point, 3, row)) return;
     for (size_t found = 0; found < wanted; point++) {
         if (point == ring->count) point = 0;
         found = meet(state, view->ranks[ring->owners[point]], row, found, seen);

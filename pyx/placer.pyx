@@ -337,10 +337,6 @@ cdef class Placer:
             rl_key_release(&room)
             return position
         value = _hash(&self._hasher, key)
-        if self._skipped != NULL:
-            position = self._ring_owner(value)
-            if not rl_has_bit(self._skipped, position):
-                return position
         self._placer.owners(self._placer, &value, 1, &position)
         return position
 
@@ -417,6 +413,14 @@ cdef class Placer:
 
     # --- one key, without some nodes ------------------------------------------------------------
 
+    cdef inline Py_ssize_t _skipping_owner(self, object key) except -1:
+        """`owner` on a table that skips nodes of a ring."""
+        cdef uint64_t value = _hash(&self._hasher, key)
+        cdef uint32_t position = self._ring_owner(value)
+        if rl_has_bit(self._skipped, position):
+            self._placer.replicas(self._placer, &value, 1, 1, &position, NULL)
+        return position
+
     cdef list _walk_skipping(self, key, n):
         """`walk_names` on a table that skips nodes of a ring."""
         cdef uint32_t found[RL_WALK_LINEAR]
@@ -468,8 +472,11 @@ cdef class Placer:
 
     cdef inline object _without(self, exclude):
         """The table for one key without these nodes, or None if Python has to find it."""
-        table = rl_prepared_table(self.prepared, exclude, self)
-        return rl_prepared_table(self.skipping, exclude, self) if table is None else table
+        if self.is_ring and self.may_skip:
+            table = rl_prepared_table(self.skipping, exclude, self)
+            if table is not None:
+                return table
+        return rl_prepared_table(self.prepared, exclude, self)
 
 
 cdef bint _owners_in(
@@ -582,6 +589,8 @@ cdef class PlacerBase:
             key = self._int_key(key)
         other = table._without(exclude)
         if type(other) is Placer:
+            if (<Placer>other)._skipped != NULL:
+                return (<Placer>other)._name((<Placer>other)._skipping_owner(key))
             return (<Placer>other)._name((<Placer>other)._owner(key))
         found = table._walk_past(key, 1, exclude)
         if found is not None:
