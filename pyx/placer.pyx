@@ -371,7 +371,9 @@ cdef class Placer:
                 return self._walk_skipping(key, n)
             return self._walk(key, n, True)
         cdef uint64_t value = _hash(&self._hasher, key)
-        cdef Py_ssize_t wanted = self._check_wanted(n)
+        cdef Py_ssize_t wanted = PyNumber_AsSsize_t(n, NULL) if type(n) is int else 0
+        if not 1 <= wanted <= self.live_count:
+            wanted = self._check_wanted(n)
         if wanted > RL_WALK_LINEAR:
             return self._walk(key, wanted, True)
         self._walk_ring(value, <size_t>wanted, found)
