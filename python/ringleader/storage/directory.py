@@ -17,10 +17,6 @@ A sync is fast because it only has to write the bytes:
 So a segment ends with zeros, or with old records that are out of sequence. The worker writes the
 watermark right after a segment's sync, into the page cache.
 
-A node opens its directory once, and prepares whole segments from the start. A *frugal* directory is
-for a log that is opened often, or may fill its disk. Its segments grow through `make_room`, and it
-prepares spares only while the log is busy. See `ringleader.storage.room`.
-
 An open `Directory` locks the file `LOCK`, so only one process can use it. Other users of the
 machine can neither read nor lock its files. A forked child does not inherit the lock, and cannot
 write through its parent's `Directory`.
@@ -32,6 +28,7 @@ import contextlib
 import errno
 import os
 import threading
+import weakref
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import TracebackType
@@ -190,9 +187,6 @@ class Directory:
         segment_bytes: size to which segments are preallocated; 0 turns that off.
         direct: bypass the page cache for the log, if possible.
         observe: called by `poll()` for each sync of the log, with its bytes and seconds on disk.
-        frugal: take space only as `make_room` asks for it, and keep at most a few spare segments.
-            The log's snapshots must be tiny.
-        advice: what errors tell the user to do.
 
     Attributes:
         failed: the error that stopped all writes, or None. A failed sync leaves the files in an
@@ -217,8 +211,13 @@ class Directory:
         self.path = Path(path).absolute()  # the program may change its working directory
         self.failed: StorageError | None = None
         self.observe = observe
+        #: What errors tell the user to do.
         self._advice = advice
         self._segment_bytes = _whole_blocks(segment_bytes)
+        #: A node opens its directory once, and prepares whole segments from the start. The frugal
+        #: directory of a `DurableLog` is opened often, and may fill its disk. Its segments grow
+        #: through `make_room` (`storage.room`), it prepares a few spares only while the log is
+        #: busy, and its snapshots must be tiny. It keeps the permissions that its owner has set.
         self._is_frugal = frugal
         self._reserve = room.Reserve(self.path)
         #: Where the segments end that a frugal directory has wiped instead of truncating them.
@@ -241,7 +240,8 @@ class Directory:
             raise self._failure(self.path, "the directory cannot be created", error) from error
         self._lock = _Lock(self.path / LOCK_NAME, advice)
         try:
-            durable.tighten(self.path / name for name in os.listdir(self.path) if is_ours(name))
+            if not frugal:
+                durable.tighten(self.path / name for name in os.listdir(self.path) if is_ours(name))
             if hasattr(os, "O_DIRECTORY"):
                 self._directory_fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
             self._direct = _DIRECT if direct and self._takes_direct() else 0
@@ -283,12 +283,14 @@ class Directory:
             if is_log and self._spares.is_ready():
                 if path.exists():
                     raise FileExistsError
+                self._pass_permissions(self.path / SPARE_NAME)
                 os.rename(self.path / SPARE_NAME, path)
                 fd = os.open(path, os.O_RDWR | _BINARY | self._direct)
             elif self._is_frugal and not is_log:
                 if path.exists():
                     raise FileExistsError
                 self._reserve.take(path)
+                self._pass_permissions(path)
                 fd = os.open(path, os.O_RDWR | _BINARY)
             else:
                 flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | _BINARY
@@ -682,6 +684,13 @@ class Directory:
             raise self._fail(self._failure(path, "it cannot be made durable", reason)) from error
         self._jobs[self._token] = job
 
+    def _pass_permissions(self, new: Path) -> None:
+        """In a frugal directory, give a new file the permissions of the newest segment."""
+        if self._is_frugal:
+            segments = [it for it in self.names() if it.endswith(".log") and layout.parse_name(it)]
+            if segments:
+                durable.copy_permissions(self.path / segments[-1], new)
+
     def _open_again(self, name: str) -> _File:
         """Open an existing file for appending."""
         path, is_log = self.path / name, name.endswith(".log")
@@ -864,6 +873,11 @@ def locked(path: Path) -> Iterator[None]:
         yield
 
 
+#: The locks that this process has taken, by device and inode. The process id in the file does not
+#: tell, because each container counts its own.
+_locks: weakref.WeakValueDictionary[tuple[int, int], _Lock] = weakref.WeakValueDictionary()
+
+
 class _Lock:
     """Locks a file until `close`, or until this process ends, whatever its children do."""
 
@@ -882,17 +896,24 @@ class _Lock:
             raise
 
     def _take(self, path: Path, advice: Advice) -> None:
+        found = os.fstat(self._fd)
+        file = found.st_dev, found.st_ino
         try:
             descriptors.try_lock(self._fd)
         except OSError as error:
             if error.errno not in (errno.EACCES, errno.EAGAIN, errno.EDEADLK):
                 raise failure(path, "it cannot be locked", error, advice) from error
             owner = _read_at(self._fd, 20, 0).decode("ascii", "replace").strip()
+            holder = _locks.get(file)
+            is_own = holder is not None and holder.fileno() >= 0 and holder.is_held()
+            if owner == str(self._pid) and not is_own:
+                owner += " of another container or machine"
             by = f" (process {owner})" if owner else ""
             text = f"another process{by} is using this directory: stop it first"
-            if advice.own_lock is not None and owner == str(self._pid):
+            if advice.own_lock is not None and is_own:
                 text = advice.own_lock
             raise _numbered(f"{path}: {text}", errno.EAGAIN) from None
+        _locks[file] = self
         with contextlib.suppress(OSError):  # the disk may be full; the pid is only for messages
             os.truncate(self._fd, 0)
             _write_at(self._fd, b"%d\n" % self._pid, 0)

@@ -10,6 +10,7 @@ import contextlib
 import errno
 import os
 import stat
+import sys
 from collections.abc import Iterable, Iterator
 from functools import singledispatch
 from pathlib import Path
@@ -19,6 +20,8 @@ from ringleader._internal import descriptors
 DIRECTORY_MODE = 0o700
 FILE_MODE = 0o600
 _OTHERS = 0o077
+#: The extended attribute in which Linux keeps a file's access control list.
+_ACL = "system.posix_acl_access"
 
 
 def private(path: str, flags: int) -> int:
@@ -110,6 +113,32 @@ def everything(*directories: Path) -> Iterator[Path]:
         for folder, _, names in os.walk(top.resolve()):
             yield Path(folder)
             yield from (Path(folder, name) for name in names)
+
+
+def copy_permissions(model: Path, new: Path) -> None:
+    """Give a file the group, mode and access control list of another, as far as the system allows.
+
+    If the file cannot get that group, only its owner has access.
+    """
+    if sys.platform == "win32":
+        return
+    with contextlib.suppress(OSError):
+        wanted = model.stat()
+        if new.stat().st_gid != wanted.st_gid:
+            new.chmod(FILE_MODE)
+            os.chown(new, -1, wanted.st_gid)
+        if sys.platform == "linux":
+            with contextlib.suppress(OSError):  # it has none, or the file system knows none
+                os.removexattr(new, _ACL)
+            if _has_acl(model):
+                os.setxattr(new, _ACL, os.getxattr(model, _ACL))
+        new.chmod(stat.S_IMODE(wanted.st_mode) | FILE_MODE)
+
+
+def _has_acl(path: Path) -> bool:
+    with contextlib.suppress(OSError):
+        return sys.platform == "linux" and _ACL in os.listxattr(path)
+    return False
 
 
 def tighten(paths: Iterable[Path]) -> list[str]:
