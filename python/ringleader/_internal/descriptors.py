@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import select
 import selectors
 import sys
 from pathlib import Path
@@ -47,6 +48,10 @@ def sync(fd: int, *, data_only: bool = False) -> None:
 
 def wait_readable(fd: int, seconds: float | None = None) -> bool:
     """Wait up to `seconds` until `fd` is readable, and return whether it is."""
+    if sys.platform == "linux":  # a selector would cost a good part of a durable append
+        poll = select.poll()
+        poll.register(fd, select.POLLIN)
+        return bool(poll.poll(None if seconds is None else max(0, seconds) * 1000))
     with Selector() as selector:
         selector.register(fd, selectors.EVENT_READ)
         return bool(selector.select(seconds))
