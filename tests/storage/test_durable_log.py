@@ -11,19 +11,18 @@ import json
 import os
 import pickle
 import shutil
+import struct
 import subprocess
 import sys
 import threading
-import time
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from random import Random
 
 import numpy as np
 import pytest
-from support.scale import seeds
+from support.durable_logs import content, reopened
 
 from ringleader import kernels
 from ringleader._internal import descriptors
@@ -37,9 +36,6 @@ from ringleader.errors import (
     StorageError,
 )
 from ringleader.limits import BLOCK_ENTRIES_MAX, DURABLE_LOG_RECYCLED_MAX
-from ringleader.sim.clock import Clock
-from ringleader.sim.disk import SimDisk
-from ringleader.sim.profiles import SYNC_NVME, DiskFaults
 from ringleader.storage import (
     DurableLog,
     durable_folder,
@@ -53,24 +49,6 @@ from ringleader.storage.directory import Directory
 from ringleader.storage.wal import GroupStorage
 
 RELEASED = json.loads((Path(__file__).parents[1] / "vectors/durable-log.json").read_text("utf-8"))
-
-
-@pytest.fixture
-def small(monkeypatch):
-    """Blocks of a few entries, and segments of a few blocks."""
-    monkeypatch.setattr(durable_log, "DURABLE_LOG_BLOCK_BYTES", 100)
-    monkeypatch.setattr(durable_log, "DURABLE_LOG_HEADROOM_BYTES", 0)
-    monkeypatch.setattr(durable_log, "WAL_SEGMENT_BYTES", 600)
-    monkeypatch.setattr(durable_log, "Directory", partial(Directory, segment_bytes=8192))
-
-
-def content(log):
-    return log.first, log.last, [(at, log.term(at), payload) for at, payload in log]
-
-
-def reopened(folder, **how):
-    with DurableLog(folder, **how) as log:
-        return content(log)
 
 
 def files_in(folder):
@@ -129,6 +107,49 @@ def test_a_folder_in_use_or_of_a_replica_is_refused(tmp_path, small):
     for _ in range(2):  # the first refusal has freed the folder
         with pytest.raises(StorageError, match="belongs to"):
             DurableLog(tmp_path / "other")
+
+
+def test_a_process_with_the_same_id_is_not_taken_for_this_one(tmp_path):
+    """In two containers, both have the id 1."""
+    DurableLog(tmp_path).close()
+    with (tmp_path / "LOCK").open("r+b") as other:
+        assert int(other.read()) == os.getpid()
+        descriptors.try_lock(other.fileno())
+        with pytest.raises(StorageError, match=r"another process .* of another container"):
+            DurableLog(tmp_path)
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="rights of POSIX")
+def test_the_owners_permissions_stay_and_pass_to_new_files(tmp_path, small):
+    def rights():
+        files = [*tmp_path.glob("0*"), tmp_path / "watermark"]
+        return {(path.stat().st_mode & 0o777, path.stat().st_gid) for path in files}
+
+    DurableLog(tmp_path).close()
+    assert {mode for mode, _ in rights()} == {0o600}
+    for mode, group in (0o640, os.getegid() or 4321), (0o600, os.getegid()):
+        for path in tmp_path.iterdir():
+            os.chown(path, -1, group)
+            path.chmod(mode)
+        with DurableLog(tmp_path) as log:
+            for _ in range(3):
+                log.append(1, np.arange(40))
+                log.compact(log.last - 20)
+                assert rights() == {(mode, group)}
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="access control lists of Linux")
+def test_an_access_control_list_passes_to_new_segments(tmp_path, small):
+    name, anyone = "system.posix_acl_access", 2**32 - 1
+    rules = (1, 6, anyone), (2, 4, 4321), (4, 0, anyone), (16, 4, anyone), (32, 0, anyone)
+    acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHI", *rule) for rule in rules)
+    with DurableLog(tmp_path) as log:
+        try:
+            os.setxattr(next(tmp_path.glob("*.log")), name, acl)
+        except OSError:
+            pytest.skip("this file system has no access control lists")
+        log.append(1, np.arange(40))
+    assert [os.getxattr(path, name) for path in tmp_path.glob("*.log")].count(acl) > 2
 
 
 def test_a_log_that_is_dropped_frees_its_folder(tmp_path, small):
@@ -447,29 +468,13 @@ def amid_an_append(log, monkeypatch):
         appended.result()
 
 
-def test_a_reader_waits_until_an_append_is_durable(tmp_path, small, monkeypatch):
-    with DurableLog(tmp_path) as log, ThreadPoolExecutor(6) as pool:
-        with amid_an_append(log, monkeypatch):
-            reads = len, list, DurableLog.rows, lambda it: it[1], lambda it: it.term(1), repr
-            readers = [pool.submit(read, log) for read in reads]
-            time.sleep(0.02)
-            assert log.last == 0
-            assert not any(reader.done() for reader in readers)
-        assert [reader.result() for reader in readers][:2] == [1, [(1, b"late")]]
-
-
 def test_a_signal_handler_cannot_disturb_a_change(tmp_path, small, monkeypatch):
     def handler_and_wait():
         for call in partial(log.append, 1, [b"nested"]), partial(log.truncate, 1):
             with pytest.raises(MisuseError, match="amid a change"):
                 call()
-        assert b"b" not in seen()
+        assert b"b" not in log.ragged()
         wait()
-
-    def seen():
-        with contextlib.suppress(MisuseError):
-            return log.ragged()
-        return []
 
     with DurableLog(tmp_path) as log:
         log.append(1, [b"a", b"a"])
@@ -573,7 +578,7 @@ def test_an_interrupt_leaves_the_folder_usable(tmp_path, small, kind, stride):
     assert step > 0
 
 
-# --- reading without writing, copying, and salvaging --------------------------------------------
+# --- reading without writing, and copying -------------------------------------------------------
 
 
 def test_a_read_only_log_changes_nothing(tmp_path, small):
@@ -654,94 +659,7 @@ def test_a_copy_has_the_same_indices_and_terms(tmp_path, small, base):
     assert reopened(tmp_path / "backup")[:2] == (base + 1, 31)
 
 
-@pytest.mark.parametrize("base", [0, 12])
-@pytest.mark.parametrize("damaged", [20, 30])
-def test_the_entries_before_damage_can_be_salvaged(tmp_path, small, base, damaged):
-    with DurableLog(tmp_path / "log") as log:
-        for at in range(1, 31):
-            log.append(1, [b"entry %d." % at])
-        log.compact(base)
-    for segment in tmp_path.glob("log/*.log"):
-        segment.write_bytes(segment.read_bytes().replace(b"entry %d." % damaged, b"ENTRY 00."))
-    with pytest.raises(LogDamagedError):
-        DurableLog(tmp_path / "log", read_only=True)
-    DurableLog(tmp_path / "log", salvage=True).copy_to(tmp_path / "saved")
-    first, last, entries = reopened(tmp_path / "saved")
-    assert (first <= base + 1, last) == (True, damaged - 1)
-    assert entries == [(at, 1, b"entry %d." % at) for at in range(first, damaged)]
-
-
-# --- crashes ------------------------------------------------------------------------------------
-
-
-class Crash(BaseException):
-    pass
-
-
-class Crashing(SimDisk):
-    """A simulated disk in the place of a `Directory`. It crashes after `steps` more steps."""
-
-    def __init__(self, random):
-        faults = DiskFaults(torn_rate=0.8, fill_rate=0.5, flip_unsynced_rate=0.3)
-        super().__init__(Clock(), random, sync=SYNC_NVME, faults=faults)
-        self.steps = -1
-
-    def step(self):
-        self.steps -= 1
-        if self.steps == 0:
-            raise Crash
-
-    def _file(self, name):
-        self.step()
-        return super()._file(name)
-
-    def wait(self):
-        self.step()
-        self.clock.run(self.clock.now_us + 100)
-
-    def make_room(self, *arguments):
-        return None
-
-    make_room_for_snapshot = close = make_room
-
-
-def random_change(model, random):
-    kind = random.choice(["append", "append", "truncate", "compact"])
-    if kind == "append":
-        payloads = [random.randbytes(random.randrange(30)) for _ in range(random.randrange(9))]
-        return kind, max(1, model.last_term + random.randrange(2)), payloads
-    edges = (model.first, model.last + 1) if kind == "truncate" else (model.base, model.last)
-    return kind, random.choice([*edges, random.randint(*edges), random.randint(*edges)])
-
-
-@pytest.mark.parametrize("seed", seeds(range(12), 2000))
-def test_a_crash_leaves_all_of_a_change_or_nothing(tmp_path, small, monkeypatch, seed):
-    random, model, crashes = Random(seed), Log(), set()
-    disk = Crashing(random)
-    monkeypatch.setattr(durable_log, "Directory", lambda path, **how: disk)
-    log = DurableLog(tmp_path)
-    for _ in range(150):
-        before = copy.copy(model)
-        kind, *arguments = random_change(model, random)
-        getattr(model, kind)(*arguments)
-        disk.steps = random.choice([-1, random.randint(1, 4), random.randint(1, 16)])
-        try:
-            getattr(log, kind)(*arguments)
-            before = model
-            if random.random() < 0.8:
-                assert content(log) == content(model)
-                continue
-        except Crash:
-            crashes.add(kind)
-        for disk.steps in random.randint(1, 9), -1:  # the recovery may crash too
-            disk.crash(power=random.random() < 0.7)
-            with contextlib.suppress(Crash):
-                log = DurableLog(tmp_path)
-        if content(log) != content(model):
-            model = before
-        assert (content(log), log.term(model.base)) == (content(model), model.base_term)
-    assert crashes == {"append", "truncate", "compact"}
-
+# --- kills --------------------------------------------------------------------------------------
 
 QUEUE = """
 import sys, numpy as np

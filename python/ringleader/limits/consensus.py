@@ -78,6 +78,9 @@ FILE_LARGE_BYTES: Final = 2**19
 WAL_JOIN_BYTES_MAX: Final = 2**18
 #: A `DurableLog` writes and syncs a large append in blocks of this size. An entry may be larger.
 DURABLE_LOG_BLOCK_BYTES: Final = 2**22
+#: Damage costs a whole block. So those of a copy are small, and even a small copy has several.
+DURABLE_LOG_COPY_BLOCK_BYTES: Final = 2**16
+DURABLE_LOG_COPY_BLOCKS_MIN: Final = 16
 #: Its appends leave this much of a segment's file to truncations and compactions on a full disk.
 DURABLE_LOG_HEADROOM_BYTES: Final = 2**17
 #: For an append below this size, it writes zeros ahead. They would only slow a larger one down.

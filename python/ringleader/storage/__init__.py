@@ -9,9 +9,12 @@ from typing import TYPE_CHECKING
 
 from ringleader._internal.lazy import lazy_exports
 
-__all__ = ["DurableLog"]
+__all__ = ["DurableLog", "Loss", "SalvageWarning"]
 
 if TYPE_CHECKING:
     from ringleader.storage.durable_log import DurableLog
+    from ringleader.storage.salvage import Loss, SalvageWarning
 else:  # a type checker that saw `__getattr__` would accept every misspelled name
-    __getattr__, __dir__ = lazy_exports(globals(), {"DurableLog": "durable_log"})
+    __getattr__, __dir__ = lazy_exports(
+        globals(), {"DurableLog": "durable_log", "Loss": "salvage", "SalvageWarning": "salvage"}
+    )

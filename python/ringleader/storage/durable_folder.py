@@ -17,7 +17,7 @@ from ringleader._internal import descriptors
 from ringleader.consensus.log import Log
 from ringleader.errors import LogDamagedError, StorageError
 from ringleader.limits import DURABLE_LOG_READS_MAX
-from ringleader.storage import durable, layout
+from ringleader.storage import durable, layout, salvage
 from ringleader.storage.directory import Advice, failure, is_ours
 from ringleader.storage.examine import ExaminedDisk, segments_of
 from ringleader.storage.record import LogIdentity
@@ -59,16 +59,34 @@ def committed(log: Log, commit: int) -> Log:
     return log
 
 
-def read(folder: Path, *, salvage: bool) -> Log:
+def read(folder: Path) -> Log:
     """Return the durable entries of a folder, and change nothing.
-
-    Args:
-        salvage: if the log is damaged, return it as it was before the damaged record.
 
     Raises:
         StorageError: there is no log, or a writer has disturbed each attempt.
         LogDamagedError: the files have damage that a crash cannot explain.
     """
+    found = _recover(folder).group(0)
+    return committed(found.log, found.hard_state.commit)
+
+
+def read_damaged(folder: Path, before: int | None) -> tuple[Log, salvage.Loss | None]:
+    """As `read`, but return what can be saved of a damaged log; see `salvage.save`."""
+    try:
+        recovery = _recover(folder)
+    except StorageError as error:
+        if not isinstance(error, LogDamagedError) and error.errno not in salvage.UNREADABLE:
+            raise
+        return salvage.save(ExaminedDisk(folder, ADVICE), IDENTITY, before, str(error))
+    found = recovery.group(0)
+    log = committed(found.log, found.hard_state.commit)
+    # Recovery is silent about an unfinished copy, and about an end that is lost with the watermark.
+    if len(log) and recovery.watermark and before is None:
+        return log, None
+    return salvage.save(ExaminedDisk(folder, ADVICE), IDENTITY, before, None)
+
+
+def _recover(folder: Path) -> Recovery:
     disk, last_error = ExaminedDisk(folder, ADVICE), ""
     segments_of(disk)
     for _ in range(DURABLE_LOG_READS_MAX):
@@ -76,15 +94,13 @@ def read(folder: Path, *, salvage: bool) -> Log:
         try:
             recovery.read()
         except StorageError as error:
-            if str(error) != last_error:
-                last_error = str(error)
-                continue
-            if not (salvage and isinstance(error, LogDamagedError) and recovery.groups):
+            if str(error) == last_error:
                 raise
+            last_error = str(error)
+            continue
         if recovery.sequence > recovery.watermark:
             _sync(folder / layout.log_name(recovery.segments[-1]))
-        found = recovery.group(0)
-        return committed(found.log, found.hard_state.commit)
+        return recovery
     raise StorageError(
         f"{folder}: the writer changed the files during each of {DURABLE_LOG_READS_MAX} attempts "
         "to read them: try again, or compact the log less often"

@@ -26,6 +26,7 @@ Zeros are never a valid record, because neither kind nor tag can be 0.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 
 from ringleader.consensus.membership import NodeId, check_id
 from ringleader.errors import FormatError, LimitError, MembershipError, SettingError
@@ -259,9 +260,14 @@ def block_header(data: memoryview, at: int) -> tuple[int, int] | None:
 
 
 def find_witness(data: memoryview, start: int, tag: int, sequence: int) -> Record | None:
-    """The first record from byte `start` on that says `sequence` was durable, or None.
+    """The first record from byte `start` on that says `sequence` was durable, or None."""
+    return next((it for it in find_all(data, start, tag) if it.durable >= sequence), None)
 
-    Every possible offset is tried, so damage cannot hide a later witness.
+
+def find_all(data: memoryview, start: int, tag: int) -> Iterator[Record]:
+    """The intact records with this tag from byte `start` on.
+
+    Every possible offset is tried, so damage cannot hide a later record.
     """
     needle = tag.to_bytes(4, "little")
     raw = data.obj if isinstance(data.obj, bytes) and len(data.obj) == len(data) else bytes(data)
@@ -270,7 +276,6 @@ def find_witness(data: memoryview, start: int, tag: int, sequence: int) -> Recor
         begin = at - _TAG_AT
         if begin % ALIGN_BYTES == 0:
             record = parse(data, begin)
-            if record is not None and record.tag == tag and record.durable >= sequence:
-                return record
+            if record is not None and record.tag == tag:
+                yield record
         at = raw.find(needle, at + 1)
-    return None
