@@ -27,6 +27,7 @@ class Item:
     title: str
     target: Module | Definition
     constructor: bool = True
+    hidden: str = ""
     members: dict[str, Definition] = field(default_factory=dict)
 
 
@@ -90,7 +91,7 @@ class Reference:
         yield f"### `{item.title}`"
         if isinstance(item.target, Definition):
             package, _, name = item.path.rpartition(".")
-            code = signature(name, item.target, constructor=item.constructor)
+            code = signature(name, item.target, constructor=item.constructor, hidden=item.hidden)
             if source.module(package):
                 code = f"from {package} import {name}\n\n{code}"
             yield markup.fenced(code, "python")
@@ -135,7 +136,9 @@ def _items(page: Page, entry: Entry) -> Iterator[Item]:
     if target is None:
         raise LookupError(f"{entry.path} is listed as public, but the package does not define it")
     if isinstance(target, Definition):
-        item = Item(page, entry.path, entry.path.rpartition(".")[2], target, entry.constructor)
+        item = Item(
+            page, entry.path, entry.path.rpartition(".")[2], target, entry.constructor, entry.hidden
+        )
         if isinstance(target.node, ast.ClassDef):
             item.members = _members(target, entry)
         yield item

@@ -30,6 +30,7 @@ class Entry:
         inherited: whether `ALL` includes the members of base classes.
         without: the members that `ALL` leaves out.
         constructor: False for a class whose instances only the package creates.
+        hidden: the arguments of the constructor that are left out.
     """
 
     path: str
@@ -37,6 +38,7 @@ class Entry:
     inherited: bool = False
     without: str = ""
     constructor: bool = True
+    hidden: str = ""
 
 
 @dataclass(frozen=True)
@@ -564,13 +566,38 @@ PAGES = (
         guides="See [how to use your own transport or storage](../driver.md).",
         module="ringleader.storage",
         sections=(
-            Section("A log without consensus", (Entry("ringleader.storage.DurableLog", ALL),)),
+            Section(
+                "A log without consensus",
+                (
+                    Entry("ringleader.storage.DurableLog", ALL),
+                    Entry("ringleader.storage.Loss", constructor=False),
+                    Entry("ringleader.storage.SalvageWarning"),
+                ),
+            ),
             Section(
                 "Logs and disks",
                 (
                     Entry("ringleader.storage"),
-                    Entry("ringleader.storage.wal", "Wal GroupLog GroupStorage"),
-                    Entry("ringleader.storage.directory", "Directory"),
+                    Entry("ringleader.storage.wal"),
+                    Entry(
+                        "ringleader.storage.wal.Wal",
+                        ALL,
+                        without="segment_name is_segment_full roll",
+                        hidden="resumes",
+                    ),
+                    Entry(
+                        "ringleader.storage.wal.GroupLog",
+                        ALL,
+                        without="close_snapshot frees_segment unpin",
+                    ),
+                    Entry("ringleader.storage.wal.GroupStorage", ALL),
+                    Entry("ringleader.storage.directory"),
+                    Entry(
+                        "ringleader.storage.directory.Directory",
+                        ALL,
+                        without="make_room make_room_for_snapshot",
+                        hidden="frugal advice",
+                    ),
                     Entry("ringleader.storage.files", "Disk Reader"),
                     Entry("ringleader.storage.memory", "MemoryStorage MemoryDisk"),
                     Entry("ringleader.storage.record.LogIdentity"),

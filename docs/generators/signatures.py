@@ -15,10 +15,12 @@ LAZY = re.compile(
 )
 
 
-def signature(name: str, definition: Definition, *, constructor: bool = True) -> str:
+def signature(
+    name: str, definition: Definition, *, constructor: bool = True, hidden: str = ""
+) -> str:
     node = definition.node
     if isinstance(node, ast.ClassDef):
-        return _class(name, definition, constructor)
+        return _class(name, definition, constructor, hidden.split())
     if not isinstance(node, Function):
         value = ast.unparse(node.value) if _is_literal(node.value) else ""
         is_constant = name.isupper() and 0 < len(value) < WIDTH
@@ -40,7 +42,7 @@ def _is_literal(node: ast.expr | None) -> bool:
     return node is not None and not any(isinstance(each, others) for each in ast.walk(node))
 
 
-def _class(name: str, definition: Definition, constructor: bool) -> str:
+def _class(name: str, definition: Definition, constructor: bool, hidden: list[str]) -> str:
     bases = [ast.unparse(base) for base in definition.node.bases]
     ancestors = [ast.unparse(base) for each in definition.lineage for base in each.node.bases]
     if "Protocol" in bases or any(
@@ -52,7 +54,8 @@ def _class(name: str, definition: Definition, constructor: bool) -> str:
     for each in definition.lineage:
         for method in ("__init__", "__new__"):
             if method in each.members:
-                return _call(name, _parameters(each.members[method].node.args, True), "")
+                parameters = _parameters(each.members[method].node.args, True)
+                return _call(name, [it for it in parameters if it.split(":")[0] not in hidden], "")
         if "NamedTuple" in bases or _dataclass(each):
             return _call(name, _fields(each), "")
     return f"{name}()"

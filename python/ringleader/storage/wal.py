@@ -73,8 +73,6 @@ class Wal:
             and only while fewer than `limits.SNAPSHOTS_SAVED_MAX` snapshots are being saved.
         shared: if false, the log has only group 0 (`GroupStorage`).
         has_begun: if true, a log without records was lost, and `load()` refuses it.
-        resumes: if true, `load()` goes on in the last segment, and a full one is continued until
-            `roll()`. So the caller knows which file each batch goes to. The log must not be shared.
 
     Call `load()` first, once; then `group(number)` for each group.
     """
@@ -108,6 +106,8 @@ class Wal:
         self._shared = shared
         self._has_begun = has_begun
         self._manual = manual
+        #: For a `DurableLog`: `load()` goes on in the last segment, and a full one is continued
+        #: until `roll()`. So the caller knows which file each batch goes to.
         self._resumes = resumes
         self._segment_bytes_max = segment_bytes
         self.segments_max = segments_max
@@ -162,9 +162,9 @@ class Wal:
     # --- public interface --------------------------------------------------------------------
 
     def load(self) -> None:
-        """Recover the log from the disk, and start a new segment unless it `resumes`. On return,
-        all recovered data is durable. Whatever is cut off is reported to the logger
-        `ringleader.storage`. See `ringleader.storage.recovery`.
+        """Recover the log from the disk, and start a new segment. On return, all recovered data is
+        durable. Whatever is cut off is reported to the logger `ringleader.storage`. See
+        `ringleader.storage.recovery`.
 
         Raises:
             StorageError: the log has another identity or a newer format, or the disk fails.
