@@ -53,6 +53,7 @@ HOT_PATHS = Section(
         "log/append_array",
         "log/append_to_new",
         "log/append_durably",
+        "log/append_in_threads",
         "log/try_append[block-1024]",
         "log/try_append[bytes-1024]",
         "log/match",

@@ -14,6 +14,7 @@ import sqlite3
 import struct
 import zlib
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from random import Random
@@ -377,10 +378,10 @@ def test_recover(compare: Compare, tmp_path: Path, has_segments: bool, size: int
 
 
 def with_sqlite(stack: ExitStack, path: Path, payloads: list[bytes], calls: int) -> Contestant:
-    base = stack.enter_context(closing(sqlite3.connect(path)))
+    base = stack.enter_context(closing(sqlite3.connect(path, timeout=600, check_same_thread=False)))
     for setting in "journal_mode = wal", "synchronous = full", "fullfsync = on":
         base.execute(f"pragma {setting}")
-    base.execute("create table log (number integer primary key, payload blob)")
+    base.execute("create table if not exists log (number integer primary key, payload blob)")
     rows = [(payload,) for payload in payloads]
 
     def lap() -> int:
@@ -451,3 +452,30 @@ def test_append_durably(compare: Compare, tmp_path: Path, size: int) -> None:
             Contestant("a plain write and sync of the rows", with_file, count, "floor"),
         ]
         compare(Case(f"`DurableLog.append` of rows, {size:,} at a time", "entry", contestants))
+
+
+@pytest.mark.parametrize("threads", [1, 8, 32])
+def test_append_in_threads(compare: Compare, tmp_path: Path, threads: int) -> None:
+    """Each thread appends single entries of 100 bytes, and waits until each is durable.
+
+    The threads share one `DurableLog`. With SQLite, each has its own connection to one database.
+    """
+    payloads, calls = [bytes(100)], scaled(max(16, 128 // threads), 2)
+
+    with ExitStack() as stack:
+        log = stack.enter_context(DurableLog(tmp_path / "log"))
+        bases = [with_sqlite(stack, tmp_path / "sqlite", payloads, calls) for _ in range(threads)]
+        pool = stack.enter_context(ThreadPoolExecutor(threads))
+
+        def with_log() -> int:
+            return len({log.append(1, payloads) for _ in range(calls)})
+
+        def together(laps: list[Callable[[], int]]) -> Callable[[], int]:
+            return lambda: sum(pool.map(operator.call, laps))
+
+        contestants = [
+            Contestant("ringleader", together([with_log] * threads), calls * threads, "ours"),
+            Contestant("SQLite", together([it.run for it in bases]), calls * threads),
+        ]
+        title = f"`DurableLog.append` of one entry, from {threads} thread{'s' * (threads > 1)}"
+        compare(Case(title, "entry", contestants))
