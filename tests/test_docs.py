@@ -85,8 +85,8 @@ PROGRAM = re.compile(r"^```python\n(# (\w+\.py)\n.*?)^```$.*?^```text\n(.*?)^```
 @pytest.mark.skipif(
     kernels.PURE, reason="the simulator takes long on the reference implementations"
 )
-@pytest.mark.parametrize("page", ["start/ring.md", "start/cores.md"])
-@pytest.mark.ci("start/cores.md")
+@pytest.mark.parametrize("page", ["start/ring.md", "start/cores.md", "start/log.md"])
+@pytest.mark.ci("start/cores.md", "start/log.md")
 def test_the_programs_of_a_page(page: str, tmp_path: Path) -> None:
     """Each is saved under the name in its first line, and prints what the page shows after it."""
     programs = PROGRAM.findall((DOCS / page).read_text(encoding="utf-8"))
