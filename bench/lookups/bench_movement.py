@@ -1,19 +1,23 @@
-"""What moves between two rings: exact ranges, with and without a policy, and the plan."""
+"""What moves between two rings: exact ranges, the plan, and the lookups during a move."""
 
 from __future__ import annotations
 
 from typing import Any
 
 import numpy as np
+import pytest
 from numpy.typing import NDArray
 
-from bench.support.cases import VNODES, names, scaled
-from bench.support.harness import AtMost, Case, Compare, Contestant
+from bench.support.cases import VNODES, names, scaled, user_keys, words
+from bench.support.harness import AtMost, Case, Compare, Contestant, Within
 from ringleader import HashRing, Node
-from ringleader.placement import Replicas
+from ringleader.placement import Phase, Replicas, plan_phases
 
 NODES = scaled(1_000, 20)
 JOINING = scaled(10, 2)
+CALLS = scaled(5_000, 100)
+KEYS = scaled(1_000_000, 2_000)
+SIZES = pytest.mark.parametrize("size", [10, 100, 1_000])
 
 
 def rings() -> tuple[HashRing, HashRing]:
@@ -110,5 +114,61 @@ def test_plan(compare: Compare) -> None:
             "movement",
             [Contestant("ringleader", made, 1, "ours", answers=lambda: [repr(made().seconds)])],
             [],
+        )
+    )
+
+
+def amid_a_move(size: int) -> tuple[HashRing, Phase]:
+    """A ring, and the phase that copies in the middle step while a tenth more nodes join it."""
+    size = scaled(size, 10 + size // 50)
+    fleet = names(size + size // 10)
+    old = HashRing(fleet[:size], vnodes=VNODES)
+    phases = plan_phases(old, HashRing(fleet, vnodes=VNODES), 3, max_concurrent_per_node=4)
+    copying = [phase for phase in phases if phase.transfers]
+    return old, copying[len(copying) // 2]
+
+
+@SIZES
+def test_readers(compare: Compare, size: int) -> None:
+    (old, phase), keys = amid_a_move(size), user_keys(CALLS)
+
+    def readers() -> list[str]:
+        for key in keys:
+            answer = phase.readers(key)
+        return answer
+
+    def get_nodes() -> list[str]:
+        for key in keys:
+            answer = old.get_nodes(key, 3)
+        return answer
+
+    compare(
+        Case(
+            f"The 3 readers of a key during a move, {size:,} nodes",
+            "key",
+            [
+                Contestant("ringleader", readers, CALLS, "ours"),
+                Contestant("get_nodes", get_nodes, CALLS, "floor"),
+            ],
+            [Within(2, "get_nodes")],
+            in_cpu_time=True,
+        )
+    )
+
+
+@SIZES
+def test_select(compare: Compare, size: int) -> None:
+    (old, phase), keys = amid_a_move(size), words(KEYS)
+    transfer = phase.transfers[0]
+    compare(
+        Case(
+            f"Select the keys of a transfer from a column of uint64, {size:,} nodes",
+            "key",
+            [
+                Contestant("ringleader", lambda: transfer.select(keys), KEYS, "ours"),
+                Contestant("lookup", lambda: old.lookup(keys), KEYS, "floor"),
+            ],
+            [Within(3, "lookup")],
+            in_cpu_time=True,
         )
     )

@@ -128,12 +128,20 @@ PAGES = (
                     Entry("ringleader.placement.plan.make_plan"),
                     Entry(
                         "ringleader.placement.Plan",
-                        "transfer_count to_dict to_json",
+                        "phases transfer_count to_dict to_json",
                         constructor=False,
                     ),
                     Entry("ringleader.placement.Step", constructor=False),
-                    Entry("ringleader.placement.Transfer", constructor=False),
-                    Entry("ringleader.placement.Drop", constructor=False),
+                    Entry("ringleader.placement.plan_phases"),
+                    Entry(
+                        "ringleader.placement.Phase",
+                        "readers writers lookup_readers lookup_writers outgoing",
+                        constructor=False,
+                    ),
+                    Entry("ringleader.placement.Transfer", "select", constructor=False),
+                    Entry("ringleader.placement.Drop", "select", constructor=False),
+                    Entry("ringleader.placement.KeyTransfer", "select", constructor=False),
+                    Entry("ringleader.placement.KeyDrop", "select", constructor=False),
                 ),
                 "Every locator has the method [`diff`](#locateddiff), which returns a "
                 "`Movement`. See [how to move data](../../howto/move-data.md).",

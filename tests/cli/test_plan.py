@@ -123,6 +123,22 @@ def test_plan(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("files")
+def test_plan_shows_phases_only_if_asked(run: Run) -> None:
+    plan = load_ring("old.toml").diff(load_ring("new.toml")).plan(max_concurrent_per_node=2)
+    plain = run("plan", "old.toml", "new.toml").stdout
+    assert "phase" not in plain
+    shown = run("plan", "old.toml", "new.toml", "--phases").stdout
+    assert shown.startswith(plain)
+    rows = [line.split() for line in shown.removeprefix(plain).splitlines()[3:-1]]
+    assert [(int(row[0]), row[2]) for row in rows] == [(it.number, it.action) for it in plan.phases]
+    assert rows[1][-2:] == [str(len(plan.steps[0].transfers)), "transfers"]
+    assert rows[-1][1] == str(len(plan))
+    refused = run("plan", "old.toml", "new.toml", "--phases", "--json", "-")
+    assert refused.exit_code != 0
+    assert "give --json the name of a file" in refused.output
+
+
+@pytest.mark.usefixtures("files")
 def test_plan_with_times(run: Run) -> None:
     plan = (
         load_ring("old.toml")

@@ -16,13 +16,14 @@ if TYPE_CHECKING:
     from ringleader.placement.locator import BasicLocator, Locator
     from ringleader.placement.maglev import Maglev
     from ringleader.placement.memento import MementoHash
-    from ringleader.placement.movement import KeyMovement, Movement, moved
+    from ringleader.placement.movement import KeyMovement, Movement, moved, plan_phases
     from ringleader.placement.multiprobe import MultiProbe
     from ringleader.placement.nginx import NginxRing
     from ringleader.placement.node import Node
     from ringleader.placement.owners import NO_NODE
     from ringleader.placement.partitions import Moves, Partitions, PartitionStats, Rebalance
-    from ringleader.placement.plan import Drop, Plan, Step, Transfer
+    from ringleader.placement.phases import Phase
+    from ringleader.placement.plan import Plan, Step
     from ringleader.placement.ranges import Ranges, Space
     from ringleader.placement.rendezvous import Rendezvous
     from ringleader.placement.ring import HashRing
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     from ringleader.placement.stats import RingStats, SampledStats
     from ringleader.placement.tokens import TokenRing
     from ringleader.placement.topology import Replicas
+    from ringleader.placement.transfers import Drop, KeyDrop, KeyTransfer, Transfer
 
 #: Names that are imported on first use, and their modules.
 _HOMES = {
@@ -40,14 +42,16 @@ _HOMES = {
     "BasicLocator": "locator",
     "BoundedKeys": "bounded_keys",
     "BoundedLoads": "bounded_loads",
-    "Drop": "plan",
+    "Drop": "transfers",
     "EnvoyRing": "envoy",
     "Exclusion": "exclusion",
     "HashRing": "ring",
     "IntKeyWarning": "foreign",
     "JumpHash": "jump",
     "KetamaRing": "ketama",
+    "KeyDrop": "transfers",
     "KeyMovement": "movement",
+    "KeyTransfer": "transfers",
     "Locator": "locator",
     "Maglev": "maglev",
     "MementoHash": "memento",
@@ -60,6 +64,7 @@ _HOMES = {
     "Overlap": "shuffle",
     "PartitionStats": "partitions",
     "Partitions": "partitions",
+    "Phase": "phases",
     "Plan": "plan",
     "Ranges": "ranges",
     "Rebalance": "partitions",
@@ -75,12 +80,13 @@ _HOMES = {
     "Step": "plan",
     "Subset": "shuffle",
     "TokenRing": "tokens",
-    "Transfer": "plan",
+    "Transfer": "transfers",
     "assign_bounded": "bounded",
     "load_locator": "ringfile",
     "load_ring": "ringfile",
     "locator_from_bytes": "ringfile",
     "moved": "movement",
+    "plan_phases": "movement",
 }
 
 __all__ = [
@@ -96,7 +102,9 @@ __all__ = [
     "IntKeyWarning",
     "JumpHash",
     "KetamaRing",
+    "KeyDrop",
     "KeyMovement",
+    "KeyTransfer",
     "Locator",
     "Maglev",
     "MementoHash",
@@ -108,6 +116,7 @@ __all__ = [
     "Overlap",
     "PartitionStats",
     "Partitions",
+    "Phase",
     "Plan",
     "Ranges",
     "Rebalance",
@@ -129,6 +138,7 @@ __all__ = [
     "load_ring",
     "locator_from_bytes",
     "moved",
+    "plan_phases",
 ]
 
 if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept every misspelled name

@@ -14,6 +14,9 @@ TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     import typing
 
+    import numpy as np
+    from numpy.typing import NDArray
+
     from ringleader.keys import Kernel
     from ringleader.placement.foreign import IntKeys
     from ringleader.placement.node import Node
@@ -72,6 +75,10 @@ class TableLocator:
 
     else:
         _int_key = None
+
+    def _as_hashes(self, ends: NDArray[np.uint64]) -> tuple[int, NDArray[np.uint64]]:
+        """A modulus for the hashes of keys, or 0, and ends of `ranges` in terms of the results."""
+        return 0, ends
 
 
 class CopyMixin:

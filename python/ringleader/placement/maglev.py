@@ -283,6 +283,10 @@ class Maglev(MemberPlacer):
         nodes = tuple(table.nodes)
         return Ranges(self.space, nodes, ends, slots[last][:, np.newaxis])
 
+    def _as_hashes(self, ends: NDArray[np.uint64]) -> tuple[int, NDArray[np.uint64]]:
+        size = self.table_size
+        return size, np.array([end * size // CIRCLE for end in ends.tolist()], dtype=np.uint64)
+
     # --- bytes ----------------------------------------------------------------------------------
 
     def to_bytes(self) -> bytes:

@@ -23,8 +23,11 @@ from ringleader import kernels
 from ringleader.errors import NodeNotFound, NodeTypeError, PolicyTypeError, SpaceError, nearest
 from ringleader.forks import cached_property
 from ringleader.keys import KeyColumn, as_column
+from ringleader.placement.bases import TableLocator
+from ringleader.placement.change import Change, united
 from ringleader.placement.locator import BasicLocator
 from ringleader.placement.node import Node
+from ringleader.placement.phases import Phase, of_keys
 from ringleader.placement.plan import Plan, make_plan
 from ringleader.placement.ranges import (
     CIRCLE,
@@ -136,7 +139,7 @@ def moved(
             raise NodeTypeError(f"movement needs two locators, not {type(locator).__name__}")
     column = as_column(keys)
     old, new = _still(a), _still(b)
-    nodes, a_ids, b_ids = _united(old.nodes, new.nodes)
+    nodes, a_ids, b_ids = united(old.nodes, new.nodes)
     names = tuple(node.name for node in nodes)
     if policy is None:
         before = a_ids[old.lookup(column, threads=threads)]
@@ -156,18 +159,6 @@ def _still(locator: Any) -> Any:
     return locator.copy() if hasattr(locator, "copy") else locator
 
 
-def _united(
-    a: Sequence[Node], b: Sequence[Node]
-) -> tuple[tuple[Node, ...], NDArray[np.uint32], NDArray[np.uint32]]:
-    """The nodes of both locators by name, and the positions of `a`'s and `b`'s nodes among them.
-    A node that is in both is taken from `b`."""
-    every = {node.name: node for node in a} | {node.name: node for node in b}
-    nodes = tuple(every[name] for name in sorted(every))
-    positions = {node.name: position for position, node in enumerate(nodes)}
-    ids = [np.array([positions[node.name] for node in part], dtype=np.uint32) for part in (a, b)]
-    return nodes, ids[0], ids[1]
-
-
 # --- ranges ---------------------------------------------------------------------------------------
 
 
@@ -177,7 +168,7 @@ def _ranges_of(locator: Any, wanted: Replicas | int | None) -> Ranges:
         raise SpaceError(
             f"{kind} does not cut a hash space into ranges, so there are none to compare; "
             "moved(a, b, keys) of ringleader.placement tells which of your keys move between "
-            "any two locators"
+            "any two locators, and plan_phases(a, b) moves them"
         )
     ranges: Ranges = locator.ranges() if wanted is None else locator.ranges(wanted)
     return ranges
@@ -227,16 +218,76 @@ def diff(
             'only one of the two locators has int_keys="text", so int keys move between ranges; '
             "moved(a, b, keys) of ringleader.placement counts the keys that move"
         )
+    return Movement(a, b, old, new, checked, policy, _checked_down(down, a))
+
+
+def _checked_down(down: Iterable[str], old: BasicLocator) -> frozenset[str]:
     if isinstance(down, str):
         raise NodeTypeError(f"down is one name; pass a list of them, such as [{down!r}]")
     names = frozenset(down)
+    known = set(old.names) if names else set()
     for name in names:
-        if name not in a:
+        if name not in known:
             raise NodeNotFound(
-                f"down names {name!r}, which is not in the old locator; its {len(a)} names are "
-                f"in .names{nearest(name, a.names)}"
+                f"down names {name!r}, which is not in the old locator; its {len(old)} names are "
+                f"in .names{nearest(name, old.names)}"
             )
-    return Movement(a, b, old, new, checked, policy, names)
+    return names
+
+
+def plan_phases(
+    old: BasicLocator,
+    new: BasicLocator,
+    policy: Replicas | int | None = None,
+    *,
+    down: Iterable[str] = (),
+    max_concurrent_per_node: int = 1,
+    max_bytes_per_s: float | None = None,
+    bytes_per_share: float | Mapping[str, float] | None = None,
+    link_bytes_per_s: Mapping[tuple[str, str], float] | None = None,
+    max_bytes_per_transfer: float | None = None,
+) -> tuple[Phase, ...]:
+    """Return the phases in which a service moves its data from one locator to any other.
+
+        >>> from ringleader.placement import JumpHash, plan_phases
+        >>> phases = plan_phases(JumpHash(["a", "b"]), JumpHash(["a", "b", "c"]))
+        >>> [phase.action for phase in phases]
+        ['start', 'copy', 'switch', 'drop']
+
+    Equal arguments give equal phases in every process. Later changes of the locators do not affect
+    them. `Phase` has the rules of a move.
+
+    If `diff` can compare the locators' ranges, the result is
+    `old.diff(new, policy, down=down).plan(...).phases`. Otherwise all keys move in a single step,
+    and the settings of the plan have no effect. Each old node then has a `KeyTransfer` to each
+    other new node, and a `KeyDrop`.
+
+    The arguments and errors are those of `diff` and `make_plan`, but there is no `SpaceError`.
+
+    Raises:
+        SettingError: the plan has ranges, and a node that is down would have to receive some.
+    """
+    for locator in (old, new):
+        if not isinstance(locator, BasicLocator):
+            raise NodeTypeError(f"a move needs two locators, not {type(locator).__name__}")
+    old, new = _still(old), _still(new)
+    failed = _checked_down(down, old)
+    try:
+        movement = diff(old, new, policy, failed)
+    except SpaceError:
+        movement = None
+    if movement is None or not isinstance(old, TableLocator):  # only a table can hash its keys
+        change = Change(old, new, policy, failed)
+        for locator in (old, new):
+            locator.get_nodes(b"", change.wanted)  # raises now what each lookup would raise
+        return of_keys(change)
+    return movement.plan(
+        max_concurrent_per_node=max_concurrent_per_node,
+        max_bytes_per_s=max_bytes_per_s,
+        bytes_per_share=bytes_per_share,
+        link_bytes_per_s=link_bytes_per_s,
+        max_bytes_per_transfer=max_bytes_per_transfer,
+    ).phases
 
 
 class Movement:
@@ -283,7 +334,7 @@ class Movement:
         self.policy = policy
         self.down = down
         self.space = old.space
-        self.nodes, self._a_ids, self._b_ids = _united(old.nodes, new.nodes)
+        self.nodes, self._a_ids, self._b_ids = united(old.nodes, new.nodes)
         self.names = tuple(node.name for node in self.nodes)
         cuts = (*_cut(old), self._a_ids, *_cut(new), self._b_ids)
         self._single = old.owners.shape[1] == new.owners.shape[1] == 1 and not down
@@ -486,6 +537,10 @@ class Movement:
         return dict(sorted(sums.items()))
 
     # --- keys and plans --------------------------------------------------------------------------
+
+    @cached_property
+    def _change(self) -> Change:
+        return Change(self._a, self._b, self._wanted, self.down)
 
     def of(self, keys: KeyColumn, threads: int = 1) -> KeyMovement:
         """Which of these keys move, and between which nodes.

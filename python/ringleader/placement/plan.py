@@ -30,9 +30,13 @@ from numpy.typing import NDArray
 from ringleader import kernels, limits
 from ringleader.errors import SettingError, SettingTypeError
 from ringleader.forks import cached_property
+from ringleader.placement.change import Change
 from ringleader.placement.node import Node
+from ringleader.placement.phases import Phase, of_ranges
 from ringleader.placement.ranges import CIRCLE, Space, exact_sums, joined, lengths_of
 from ringleader.placement.topology import Replicas
+from ringleader.placement.transfers import Drop as Drop
+from ringleader.placement.transfers import Transfer as Transfer
 from ringleader.placement.values import checked_int, decimal_as_float
 
 FORMAT = "ringleader movement plan"
@@ -55,6 +59,8 @@ class MovedPieces(Protocol):
     drop_pieces: NDArray[np.uint32]
     drop_nodes: NDArray[np.uint32]
 
+    @property
+    def _change(self) -> Change: ...
     @property
     def before(self) -> tuple[int, ...]: ...
     @property
@@ -83,48 +89,6 @@ if TYPE_CHECKING:
     MovementT = TypeVar("MovementT", bound=MovedPieces, default=Any)
 else:
     MovementT = TypeVar("MovementT", bound=MovedPieces)
-
-
-@dataclass(frozen=True, eq=False)
-class Transfer:
-    """The ranges that one node copies to another in one step.
-
-    Attributes:
-        source, target: the nodes' names.
-        starts, ends: the ranges, uint64: x with starts[i] < x <= ends[i], as in `Movement`.
-        length: the exact number of hashes in them, out of 2**64.
-        bytes: the estimated size of the ranges, or None if no `bytes_per_share` was given.
-        seconds: the time that the transfer takes at the node's full rate, or at the link's full
-            rate if that is lower. It is None if the size or the rate is unknown.
-    """
-
-    source: str
-    target: str
-    starts: NDArray[np.uint64]
-    ends: NDArray[np.uint64]
-    length: int
-    bytes: int | None
-    seconds: float | None
-
-    def __repr__(self) -> str:
-        size = f"{self.length / CIRCLE:.4%}" if self.bytes is None else f"{self.bytes:,} bytes"
-        return f"<Transfer {self.source!r} -> {self.target!r}: {size}, {len(self.starts)} ranges>"
-
-
-@dataclass(frozen=True, eq=False)
-class Drop:
-    """The ranges that one node drops at the end of a step, once they are safe elsewhere.
-
-    Attributes:
-        node: its name.
-        starts, ends: the ranges, uint64.
-        length: the exact number of hashes in them, out of 2**64.
-    """
-
-    node: str
-    starts: NDArray[np.uint64]
-    ends: NDArray[np.uint64]
-    length: int
 
 
 @dataclass(frozen=True, eq=False)
@@ -165,7 +129,7 @@ class Plan(Generic[MovementT]):
 
     Attributes:
         movement: the planned `Movement`.
-        steps: the steps, in the order in which you carry them out.
+        steps: the steps, in order. To carry them out while keys are in use, follow `phases`.
         bytes: the number of bytes that all steps copy, or None if it is unknown.
         seconds: the time that the steps take one after the other, or None if it is unknown.
         bound_s: the seconds that any plan of this movement needs at least, or None if unknown. It
@@ -187,6 +151,23 @@ class Plan(Generic[MovementT]):
     def transfer_count(self) -> int:
         """Number of transfers in all steps."""
         return sum(len(step.transfers) for step in self.steps)
+
+    @cached_property
+    def phases(self) -> tuple[Phase, ...]:
+        """The phases in which a service carries out the steps while it reads and writes keys.
+
+        Phase 0 is the start, and each step has three more. `Phase` has the rules. A plan without
+        steps has the phases of one empty step.
+
+        Raises:
+            SettingError: a node that is down would have to receive data.
+        """
+        movement = self.movement
+        work = [(step.transfers, step.drops) for step in self.steps]
+        return of_ranges(movement._change, work, movement.piece_starts, movement.piece_ends)
+
+    def __getstate__(self) -> dict[str, object]:
+        return {name: value for name, value in vars(self).items() if name != "phases"}
 
     def to_dict(self) -> dict[str, Any]:
         """The plan as plain dicts, lists, strings and numbers (docs/formats/saved.md)."""
@@ -455,7 +436,7 @@ def make_plan(
             None if sizes is None else sizes[at],
             took if timed else None,
         )
-        rows[step].append(transfer)
+        rows[step].append(transfer._hashed_by(movement._change.old.locator))
     made = []
     for number, row in enumerate(rows):
         made.append(
@@ -556,7 +537,8 @@ def _drops(
     drops: list[list[Drop]] = [[] for _ in range(int(when.max()) + 1)]
     for key, group, length in zip(keys.tolist(), ranges, lengths, strict=True):
         step, node = divmod(key, size)
-        drops[step].append(Drop(movement.names[node], *group, length))
+        drop = Drop(movement.names[node], *group, length)
+        drops[step].append(drop._hashed_by(movement._change.old.locator))
     return drops
 
 

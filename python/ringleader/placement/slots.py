@@ -276,6 +276,9 @@ class RedisSlots(CopyMixin, PlacerLocator):
             owners[ends].astype(np.uint32)[:, np.newaxis],
         )
 
+    def _as_hashes(self, ends: NDArray[np.uint64]) -> tuple[int, NDArray[np.uint64]]:
+        return 0, ends | np.uint64(2**SHIFT - 1)  # a key's hash has more bits below its slot
+
     def stats(self) -> RingStats:
         """The exact share of the slots of each node, against its weight."""
         nodes, owners = self._state()

@@ -16,7 +16,7 @@ from ringleader.cli.rings.names import noted
 from ringleader.cli.rings.shared import parsed_policy, percent, policy_options
 from ringleader.cli.words import PATH
 from ringleader.errors import OutputExists, SettingError
-from ringleader.placement import Movement, Plan, load_locator
+from ringleader.placement import Movement, Phase, Plan, load_locator
 from ringleader.placement.ranges import CIRCLE
 
 if TYPE_CHECKING:
@@ -70,6 +70,9 @@ def _names(text: str | None) -> list[str]:
     help="Simultaneous transfers to a node, and from a node.",
 )
 @click.option("--piece", metavar="SIZE", help="Maximum size of a transfer; larger ones are split.")
+@click.option(
+    "--phases", is_flag=True, help="Also show the phases in which a running service moves the data."
+)
 @json_file_option
 @click.option(
     "--plot", "plot_path", metavar="OUT", help="Draw the movement to OUT, a .png or .svg file."
@@ -86,6 +89,7 @@ def plan(
     links: Sequence[str],
     concurrent: int,
     piece: str | None,
+    phases: bool,
     json_path: str | None,
     plot_path: str | None,
     force: bool,
@@ -106,6 +110,8 @@ def plan(
         raise SettingError("--piece and --link need --bytes, the size of one copy of the data")
     if rate is None and links:
         raise SettingError("--link needs --rate, the rate at which a node sends and receives")
+    if phases and json_path == "-":
+        raise SettingError("--phases prints a table, so give --json the name of a file")
     if plot_path is not None:
         from ringleader.cli.plots import check_output
 
@@ -120,10 +126,13 @@ def plan(
         made = movement.plan(
             max_concurrent_per_node=concurrent, link_bytes_per_s=given_links or None, **amounts
         )
+        shown_phases = made.phases if phases and movement else ()
     if json_path == "-":
         click.echo(made.to_json(indent=2))
     else:
         _print(made, old, new)
+        if shown_phases:
+            _print_phases(shown_phases)
         if json_path is not None:
             from ringleader.cli.files.atomic import replacing
 
@@ -323,3 +332,41 @@ def _print_steps(out: Console, plan: Plan[Movement]) -> None:
     else:
         line += "; for the duration, add --rate"
     out.print(line)
+
+
+def _task(phase: Phase) -> tuple[str, str]:
+    """What changes for the routers in a phase, and what runs once they have all reached it."""
+    if phase.action == "copy":
+        count = len(phase.transfers)
+        return "also write to the new replicas", f"{count:,} transfer{'s' * (count != 1)}"
+    if phase.action == "switch":
+        return "read from the new replicas", "-"
+    if phase.action == "drop":
+        count = len(phase.drops)
+        return "stop writing to the old replicas", f"{count:,} drop{'s' * (count != 1)}"
+    return "use the old ring", "-"
+
+
+def _print_phases(phases: Sequence[Phase]) -> None:
+    """Print the table of a plan's phases, and the rule for going from one to the next."""
+    from rich.table import Table
+    from rich.text import Text
+
+    from ringleader.cli.tables import TABLE_STYLE, console
+
+    table = Table(**TABLE_STYLE)
+    table.add_column("phase", justify="right")
+    table.add_column("step", justify="right")
+    for name in ("action", "routers", "then run"):
+        table.add_column(name)
+    half, step = ROWS_MAX // 2, 0
+    for phase in phases:
+        step += phase.action == "copy"
+        if phase.number < half or phase.number >= len(phases) - half:
+            table.add_row(f"{phase.number}", f"{step or '-'}", phase.action, *_task(phase))
+        elif phase.number == half:
+            table.add_row("", "", "", Text(f"... {len(phases) - 2 * half} more ...", style="dim"))
+    out = console()
+    out.print()
+    out.print(table)
+    out.print("Run a phase's work, and go on, only when all routers have reached the phase.")

@@ -1,0 +1,117 @@
+"""The range of a key, and its readers and writers in one phase of a move, in plain Python."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable
+from typing import TypeVar, final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringleader._reference.keys import Column, key_bytes
+from ringleader._reference.placer import Placer
+from ringleader._reference.ring import State
+from ringleader._reference.scalar import simd as simd
+from ringleader._reference.scalar import simd_force as simd_force
+from ringleader._reference.scalar import simd_supported as simd_supported
+
+#: The number of csrc/maglev.h.
+SLOTS_MAX = 1 << 26
+
+_Wanted = TypeVar("_Wanted")
+
+
+@final
+class RangeIndex:
+    """Finds the label of a key's range, which is the owner of the key's value on a state `ring`."""
+
+    def __init__(self, table: Placer, slot_count: int, ring: State) -> None:
+        if ring.point_count == 0:
+            raise ValueError("the ranges need a ring with points")
+        if slot_count == 1 or slot_count > SLOTS_MAX:
+            raise ValueError(f"no table has {slot_count} slots")
+        self._ends: list[int] = ring.tokens().tolist()
+        self._labels: list[int] = ring.owners().tolist()
+        self._hash: Callable[[bytes], int] = table.state.hash
+        self._slot_count = slot_count
+        self.label_count = len(ring.names)
+
+    def _label_of(self, data: bytes) -> int:
+        value = self._hash(data)
+        if self._slot_count:
+            value = (value % self._slot_count) << (64 - self._slot_count.bit_length())
+        return self._labels[bisect_left(self._ends, value) % len(self._ends)]
+
+    def _labels_of(self, column: Column, size: int, lo: int, hi: int) -> list[int]:
+        if not 0 <= lo <= hi <= len(column) or hi > size:
+            raise ValueError("the range lies outside the column or out")
+        return [self._label_of(data) for data in column.tolist(lo, hi)]
+
+    def labels(self, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None:
+        out[lo:hi] = self._labels_of(column, len(out), lo, hi)
+
+    def marks(self, column: Column, out: NDArray[np.uint8], lo: int, hi: int) -> None:
+        out[lo:hi] = [label > 0 for label in self._labels_of(column, len(out), lo, hi)]
+
+
+def marked_rows(marks: NDArray[np.uint8]) -> NDArray[np.intp]:
+    return np.flatnonzero(marks)
+
+
+class Router:
+    """The base class of `Phase`, which answers for single keys."""
+
+    def __init__(
+        self,
+        number: int,
+        index: RangeIndex | None,
+        begins: NDArray[np.uint32],
+        switches: NDArray[np.uint32],
+        int_key: Callable[[object], object] | None,
+        old: Callable[[object, _Wanted], list[str]],
+        new: Callable[[object, _Wanted], list[str]],
+        wanted: _Wanted,
+        down: frozenset[str],
+    ) -> None:
+        count = 1 if index is None else index.label_count
+        if len(begins) != count or len(switches) != count:
+            raise ValueError(f"the phases do not match {count} labels")
+
+        def live(names: list[str]) -> list[str]:
+            return [name for name in names if name not in down] or names
+
+        self._number, self._index, self._int_key = number, index, int_key
+        self._begins, self._switches = begins, switches
+        self._old: Callable[[object], list[str]] = lambda key: live(old(key, wanted))
+        self._new: Callable[[object], list[str]] = lambda key: live(new(key, wanted))
+
+    def _label_of(self, key: object) -> int:
+        if self._index is None:
+            return 0
+        hashed = key if self._int_key is None else self._int_key(key)
+        return self._index._label_of(key_bytes(hashed))
+
+    def readers(self, key: object) -> list[str]:
+        """The names of the nodes from which you may read the key, in the order of `get_nodes`.
+
+        Raises:
+            KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
+        """
+        at = self._label_of(key)
+        return self._old(key) if self._number < self._switches[at] else self._new(key)
+
+    def writers(self, key: object) -> list[str]:
+        """The names of the nodes that must get each write and each deletion of the key.
+
+        While the key moves, these are its old replicas, followed by the new ones.
+
+        Raises:
+            KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
+        """
+        at = self._label_of(key)
+        if self._number < self._begins[at]:
+            return self._old(key)
+        if self._number > self._switches[at]:
+            return self._new(key)
+        return list(dict.fromkeys(self._old(key) + self._new(key)))

@@ -1,0 +1,210 @@
+"""Transfers and drops, which are the work of a move, and how they select their keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Literal, Self, TypeVar, overload
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringleader.containers import Container, recognise
+from ringleader.forks import cached_property
+from ringleader.keys import ArrowArray, ArrowStream, Key, KeyColumn
+from ringleader.placement.bases import TableLocator
+from ringleader.placement.change import Change
+from ringleader.placement.key_ranges import KeyRanges
+from ringleader.placement.ranges import CIRCLE
+
+_Key = TypeVar("_Key", bound=Key)
+_Column = TypeVar("_Column", bound=NDArray[np.generic] | ArrowArray | ArrowStream)
+
+
+class _Selecting:
+    """A transfer or a drop."""
+
+    @overload
+    def select(self, keys: KeyColumn, *, rows: Literal[True]) -> NDArray[np.intp]: ...
+    @overload
+    def select(self, keys: _Column, *, rows: Literal[False] = False) -> _Column: ...
+    @overload
+    def select(self, keys: Iterable[_Key], *, rows: Literal[False] = False) -> list[_Key]: ...
+    def select(self, keys: KeyColumn, *, rows: bool = False) -> KeyColumn:
+        """Return those of the keys that have to be copied, or dropped, in their order.
+
+        The result is a list, or a column of the library of `keys`. You can pass all keys that the
+        node holds, or one batch of them at a time.
+
+        Args:
+            keys: any column of keys, as in `lookup`.
+            rows: if True, the result is an array of indexes into `keys`.
+
+        Raises:
+            KeyTypeError, KeyRangeError, KeyEncodingError, ColumnError: as `lookup`.
+        """
+        container = recognise(keys).rows()
+        found = self._rows(container)
+        selected: KeyColumn = found if rows else container.take(found).keys
+        return selected
+
+    def _rows(self, keys: Container) -> NDArray[np.intp]:
+        raise NotImplementedError
+
+
+class _OfRanges(_Selecting):
+    """A transfer or a drop that lists its ranges."""
+
+    starts: NDArray[np.uint64]
+    ends: NDArray[np.uint64]
+    #: It is no field, because programs convert the fields to tables.
+    _locator: TableLocator | None = None
+
+    def _hashed_by(self, locator: object) -> Self:
+        if isinstance(locator, TableLocator):
+            vars(self)["_locator"] = locator
+        return self
+
+    @cached_property
+    def _ranges(self) -> KeyRanges:
+        return KeyRanges(self._locator, self.starts, self.ends)
+
+    def _rows(self, keys: Container) -> NDArray[np.intp]:
+        return self._ranges.rows(keys)
+
+    def __getstate__(self) -> dict[str, object]:
+        return {name: value for name, value in vars(self).items() if name != "_ranges"}
+
+
+@dataclass(frozen=True, eq=False)
+class Transfer(_OfRanges):
+    """The ranges that one node copies to another in one step.
+
+    Attributes:
+        source, target: the nodes' names.
+        starts, ends: the ranges, uint64: x with starts[i] < x <= ends[i], as in `Movement`.
+        length: the exact number of hashes in them, out of 2**64.
+        bytes: the estimated size of the ranges, or None if no `bytes_per_share` was given.
+        seconds: the time that the transfer takes at the node's full rate, or at the link's full
+            rate if that is lower. It is None if the size or the rate is unknown.
+    """
+
+    source: str
+    target: str
+    starts: NDArray[np.uint64]
+    ends: NDArray[np.uint64]
+    length: int
+    bytes: int | None
+    seconds: float | None
+
+    def __repr__(self) -> str:
+        size = f"{self.length / CIRCLE:.4%}" if self.bytes is None else f"{self.bytes:,} bytes"
+        return f"<Transfer {self.source!r} -> {self.target!r}: {size}, {len(self.starts)} ranges>"
+
+
+@dataclass(frozen=True, eq=False)
+class Drop(_OfRanges):
+    """The ranges that one node drops at the end of a step, once they are safe elsewhere.
+
+    Attributes:
+        node: its name.
+        starts, ends: the ranges, uint64.
+        length: the exact number of hashes in them, out of 2**64.
+    """
+
+    node: str
+    starts: NDArray[np.uint64]
+    ends: NDArray[np.uint64]
+    length: int
+
+
+class KeyTransfer(_Selecting):
+    """The keys that one node copies to another, if the locators have no ranges. There may be none.
+
+    Attributes:
+        source, target: the nodes' names.
+    """
+
+    def __init__(self, change: Change, source: str, target: str) -> None:
+        self._change = change
+        self.source, self.target = source, target
+
+    def _rows(self, keys: Container) -> NDArray[np.intp]:
+        change = self._change
+        source, target = change.positions[self.source], change.positions[self.target]
+        rows = change.new.rows_on(target, keys)
+        old = change.old.replicas(keys.take(rows))
+        return rows[change.is_source(source, old, np.array([target], np.uint32))]
+
+    def __repr__(self) -> str:
+        return f"<KeyTransfer {self.source!r} -> {self.target!r}>"
+
+
+class KeyDrop(_Selecting):
+    """The keys that one node drops, if the locators have no ranges. There may be none.
+
+    Attributes:
+        node: its name.
+    """
+
+    def __init__(self, change: Change, node: str) -> None:
+        self._change = change
+        self.node = node
+
+    def _rows(self, keys: Container) -> NDArray[np.intp]:
+        change, node = self._change, self._change.positions[self.node]
+        is_elsewhere = np.ones(len(keys.keys), np.bool_)
+        is_elsewhere[change.new.rows_on(node, keys)] = False
+        rows = np.flatnonzero(is_elsewhere)
+        return rows[change.old.rows_on(node, keys.take(rows))]
+
+    def __repr__(self) -> str:
+        return f"<KeyDrop on {self.node!r}>"
+
+
+class KeyTransfers(Sequence[KeyTransfer]):
+    """A transfer from each old node that is not down to each other new node.
+
+    Without ranges, only the keys can tell which pairs of nodes have work. A thousand nodes make a
+    million pairs, so each transfer is made when it is asked for.
+    """
+
+    def __init__(self, change: Change) -> None:
+        self._change = change
+        self._sources = sorted(set(change.old.locator.names) - change.down)
+        self._targets = sorted(change.new.locator.names)
+        self._as_target = {name: at for at, name in enumerate(self._targets)}
+        counts = [len(self._targets) - (name in self._as_target) for name in self._sources]
+        self._firsts = np.cumsum([0, *counts])
+
+    def __len__(self) -> int:
+        return int(self._firsts[-1])
+
+    @overload
+    def __getitem__(self, at: int) -> KeyTransfer: ...
+    @overload
+    def __getitem__(self, at: slice) -> list[KeyTransfer]: ...
+    def __getitem__(self, at: int | slice) -> KeyTransfer | list[KeyTransfer]:
+        if isinstance(at, slice):
+            return [self[number] for number in range(len(self))[at]]
+        number = range(len(self))[at]
+        row = int(self._firsts.searchsorted(number, "right")) - 1
+        source, column = self._sources[row], number - int(self._firsts[row])
+        if source in self._as_target and column >= self._as_target[source]:
+            column += 1
+        return KeyTransfer(self._change, source, self._targets[column])
+
+    def rows_from(self, source: str, keys: Container) -> dict[str, NDArray[np.intp]]:
+        """The rows that all transfers of a source select, by target, with two lookups of a key."""
+        change = self._change
+        old, new = change.old.replicas(keys), change.new.replicas(keys)
+        node = change.positions[source]
+        is_sent = np.column_stack([change.is_source(node, old, targets) for targets in new.T])
+        rows, targets = np.nonzero(is_sent)[0], new[is_sent]
+        order = targets.argsort(kind="stable")
+        found, firsts = np.unique(targets[order], return_index=True)
+        batches = np.split(rows[order], firsts)[1:]
+        return {change.names[at]: batch for at, batch in zip(found.tolist(), batches, strict=True)}
+
+    def __repr__(self) -> str:
+        return f"<{len(self):,} transfers between all pairs of nodes>"

@@ -1,0 +1,249 @@
+"""What phases answer, and which keys transfers and drops select. test_moving.py follows them."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import pickle
+import subprocess
+import sys
+from functools import partial
+from itertools import pairwise
+from typing import Any
+
+import numpy as np
+import pytest
+
+from ringleader import HashRing, Node, Replicas, errors, hashing, placement
+from ringleader.placement import NO_NODE, JumpHash, Rendezvous, plan_phases
+
+KEYS = [f"user:{number}" for number in range(200)]
+POLICY = Replicas({"eu": 2, "us": 1})
+NODES = [Node(f"{dc}-{number}", dc=dc) for number in (1, 2, 3) for dc in ("eu", "us")]
+OLD, NEW = HashRing(NODES[:4]), HashRing(NODES)
+MOVES = {
+    "ranges": lambda: plan_phases(OLD, NEW, POLICY),
+    "ranges, one owner": lambda: plan_phases(OLD, NEW),
+    "ranges, down": lambda: plan_phases(OLD, HashRing(NODES[2:]), 2, down=["eu-1", "us-1"]),
+    "ranges, in parts": lambda: plan_phases(
+        OLD, NEW, 2, max_concurrent_per_node=9, bytes_per_share=100, max_bytes_per_transfer=5
+    ),
+    "keys": lambda: plan_phases(Rendezvous(NODES[:4]), Rendezvous(NODES), POLICY),
+    "keys, down": lambda: plan_phases(Rendezvous(NODES[:4]), NEW, 2, down=["eu-1", "us-1"]),
+}
+
+
+@pytest.fixture(params=MOVES)
+def phases(request: pytest.FixtureRequest) -> Any:
+    return MOVES[request.param]()
+
+
+def named(phase: Any, rows: Any) -> list[list[str]]:
+    assert rows.dtype == np.uint32
+    assert (np.diff((rows == NO_NODE).astype(int)) >= 0).all()
+    return [[phase.names[at] for at in row if at != NO_NODE] for row in rows.tolist()]
+
+
+# --- routing --------------------------------------------------------------------------------------
+
+
+def test_each_step_has_three_phases() -> None:
+    plan = OLD.diff(NEW, POLICY).plan()
+    assert [it.number for it in plan.phases] == list(range(1 + 3 * len(plan)))
+    assert [it.action for it in plan.phases] == ["start", *["copy", "switch", "drop"] * len(plan)]
+    for at, step in enumerate(plan.steps):
+        work = [(it.transfers, it.drops) for it in plan.phases[3 * at + 1 : 3 * at + 4]]
+        assert work == [(step.transfers, ()), ((), ()), ((), step.drops)]
+
+
+def test_the_ends_route_as_the_locators() -> None:
+    old, new = HashRing(["a", "b", "c"]), HashRing({"a": 1, "b": 3, "c": 1})
+    for count in (1, 2, 3):  # with three replicas, only their order changes
+        first, *_, last = plan_phases(old, new, count)
+        for key in KEYS:
+            assert first.readers(key) == first.writers(key) == old.get_nodes(key, count)
+            assert last.readers(key) == last.writers(key) == new.get_nodes(key, count)
+
+
+def test_neighbours_see_each_others_writes(phases: Any) -> None:
+    for one, other in pairwise(phases):
+        for key in KEYS:
+            read = {*one.readers(key), *other.readers(key)}
+            assert read <= set(one.writers(key)) & set(other.writers(key))
+
+
+def test_only_ranges_that_have_begun_are_written_to_both_sides() -> None:
+    phase = plan_phases(OLD, NEW, POLICY)[1]
+    copied = {key for transfer in phase.transfers for key in transfer.select(KEYS)}
+    assert {key for key in KEYS if len(phase.writers(key)) > 3} == copied
+
+
+def test_columns_answer_as_single_keys(phases: Any) -> None:
+    for phase in phases:
+        assert named(phase, phase.lookup_readers(KEYS)) == list(map(phase.readers, KEYS))
+        assert named(phase, phase.lookup_writers(iter(KEYS))) == list(map(phase.writers, KEYS))
+        assert len(phase.lookup_readers([])) == len(phase.lookup_writers([])) == 0
+
+
+@pytest.mark.parametrize("int_keys", ["text", "bytes"])
+@pytest.mark.parametrize("kind", [placement.KetamaRing, placement.RedisSlots])
+def test_int_keys_are_hashed_as_the_locator_does(kind: Any, int_keys: str) -> None:
+    old, new = kind(["a:1", "b:1"], int_keys=int_keys), kind(["c:1", "b:1"], int_keys=int_keys)
+    keys, phase = np.arange(200), plan_phases(old, new, max_concurrent_per_node=4)[2]
+    assert [phase.readers(key) for key in keys] == [[new[key]] for key in keys]
+    assert named(phase, phase.lookup_readers(keys)) == [[new[key]] for key in keys]
+    for it in old.diff(new).plan().steps[0].transfers:
+        due = [key for key in keys if (old[key], new[key]) == (it.source, it.target)]
+        assert it.select(keys).tolist() == due != []
+
+
+def test_the_whole_circle_moves() -> None:
+    phases = plan_phases(HashRing(["a"]), HashRing(["b"]))
+    assert [(it.readers("key"), it.writers("key")) for it in phases] == [
+        (["a"], ["a"]), (["a"], ["a", "b"]), (["b"], ["a", "b"]), (["b"], ["b"]),
+    ]  # fmt: skip
+    assert phases[1].transfers[0].select(KEYS) == phases[3].drops[0].select(KEYS) == KEYS
+
+
+def test_a_lost_range_stays_on_its_failed_node_until_the_last_step() -> None:
+    phases = plan_phases(OLD, HashRing(NODES[1:]), down=["eu-1"])
+    lost = OLD.group_keys(KEYS)["eu-1"]
+    assert len(phases) > 4
+    for phase in phases:
+        readers = {name for key in lost for name in phase.readers(key)}
+        assert (readers == {"eu-1"}) == (phase.number < len(phases) - 2)
+        assert not any(it.select(lost) for it in (*phase.transfers, *phase.drops))
+
+
+def test_later_changes_of_the_locators_have_no_effect() -> None:
+    for kind in (HashRing, Rendezvous):
+        old, new = kind(["a", "b"]), kind(["a", "b", "c"])
+        phases = plan_phases(old, new)
+        before = [list(map(phase.writers, KEYS)) for phase in phases]
+        old.add_node("x")
+        new.remove_node("c")
+        assert [list(map(phase.writers, KEYS)) for phase in phases] == before
+
+
+@pytest.mark.ci
+def test_every_process_gets_the_same_phases() -> None:
+    program = """if True:
+        from ringleader.placement import HashRing, Rendezvous, plan_phases
+        keys = list(range(50))
+        for kind in (HashRing, Rendezvous):
+            for it in plan_phases(kind(set("abcde")), kind(set("cdefgh")), 3, down={"a", "b"}):
+                work = [(work.select(keys)) for work in (*it.transfers, *it.drops)]
+                print(it, it.lookup_readers(keys).tolist(), list(map(it.writers, keys)), work)
+    """
+    run = partial(subprocess.check_output, [sys.executable, "-c", program])
+    one, other = (
+        run(env=os.environ | {"PYTHONHASHSEED": seed, "RINGLEADER_PURE": pure})
+        for seed, pure in (("1", ""), ("2", "1"))
+    )
+    assert one == other
+    assert one.count(b"switch") > 2
+
+
+# --- selecting ------------------------------------------------------------------------------------
+
+
+def test_the_selected_keys_are_those_in_the_ranges() -> None:
+    hashes = hashing.hash_column(KEYS, OLD.hash, OLD.seed)[:, np.newaxis]
+    for step in OLD.diff(NEW, POLICY).plan().steps:
+        for it in (*step.transfers, *step.drops):
+            inside = hashes - it.starts - np.uint64(1) < it.ends - it.starts
+            rows = np.flatnonzero(inside.any(axis=1)).tolist()
+            assert it.select(KEYS, rows=True).tolist() == rows != []
+            assert it.select(KEYS) == [KEYS[row] for row in rows]
+
+
+@pytest.mark.parametrize("move", ["ranges", "keys"])
+@pytest.mark.parametrize("library", ["numpy", "pyarrow", "pandas", "polars"])
+@pytest.mark.ci
+@pytest.mark.daily("numpy-ranges", "numpy-keys")
+def test_a_column_stays_in_its_library(move: str, library: str) -> None:
+    package = pytest.importorskip(library)
+    make = package.array if library in ("numpy", "pyarrow") else package.Series
+    phases, column = MOVES[move](), make(KEYS)
+    for it in (*phases[1].transfers, *phases[3].drops):
+        selected = it.select(column)
+        assert type(selected).__module__.startswith(library)
+        assert np.asarray(selected).tolist() == it.select(iter(KEYS)) == it.select(tuple(KEYS))
+    for phase in phases[:4]:
+        assert phase.lookup_writers(column).tolist() == phase.lookup_writers(KEYS).tolist()
+
+
+def test_outgoing_gathers_the_transfers_of_a_node(phases: Any) -> None:
+    phase, count = phases[1], 0
+    for source in phase.names:
+        due: dict[str, list[int]] = {}
+        for it in phase.transfers:
+            if it.source == source and (rows := it.select(KEYS, rows=True).tolist()):
+                due[it.target] = sorted(due.get(it.target, []) + rows)
+        assert {name: rows.tolist() for name, rows in phase.outgoing(source, KEYS).items()} == due
+        assert phase.outgoing(source, []) == {}
+        count += len(due)
+    assert count
+
+
+def test_without_ranges_each_copy_comes_once_from_the_nearest_replica() -> None:
+    old, new = Rendezvous(NODES[:4]), Rendezvous(NODES)
+    transfers = plan_phases(old, new, POLICY)[1].transfers
+    assert len({(it.source, it.target) for it in transfers}) == len(transfers) == 4 * 5
+    assert [it.target for it in transfers[-2:]] == ["us-1", "us-3"]
+    copies = [(key, it.target, it.source[:2]) for it in transfers for key in it.select(KEYS)]
+    assert sorted(copies) == sorted(
+        (key, name, name[:2])
+        for key in KEYS
+        for name in {*new.get_nodes(key, POLICY)} - {*old.get_nodes(key, POLICY)}
+    )
+
+
+def test_plans_and_their_work_can_be_pickled_after_use(phases: Any) -> None:
+    for it in (phases[1].transfers[0], *phases[-1].drops[:1]):
+        selected = it.select(KEYS)
+        assert pickle.loads(pickle.dumps(it)).select(KEYS) == selected
+    plan = OLD.diff(NEW).plan()
+    assert len(plan.phases) == len(pickle.loads(pickle.dumps(plan)).phases)
+
+
+def test_a_transfer_has_only_its_documented_fields() -> None:
+    transfer = OLD.diff(NEW).plan().steps[0].transfers[0]
+    assert (
+        " ".join(dataclasses.asdict(transfer)) == "source target starts ends length bytes seconds"
+    )
+    with pytest.raises(errors.SpaceError, match="not from one of its locators"):
+        placement.Transfer(**dataclasses.asdict(transfer)).select(KEYS)
+
+
+# --- refusals -------------------------------------------------------------------------------------
+
+
+def test_bad_keys_are_refused(phases: Any) -> None:
+    for phase in phases[:4]:
+        for call in (phase.readers, phase.writers):
+            with pytest.raises(errors.KeyTypeError):
+                call(1.5)
+    phase = phases[1]
+    for call in (phase.lookup_readers, phase.lookup_writers, phase.transfers[0].select):
+        with pytest.raises(errors.KeyTypeError, match="one key, not a column"):
+            call("user:1")
+        with pytest.raises(errors.KeyTypeError, match=r"\b2\b"):
+            call(["a", "b", None])
+    with pytest.raises(errors.NodeNotFound, match="did you mean 'eu-1'"):
+        phase.outgoing("eu1", KEYS)
+
+
+@pytest.mark.parametrize("kind", [HashRing, JumpHash])
+def test_bad_arguments_are_refused_at_once(kind: Any) -> None:
+    old, new = kind(["a", "b"]), kind(["a", "b", "c"])
+    for error, arguments, options in [
+        (errors.NodeTypeError, (old, ["a"]), {}),
+        (errors.TooFewNodes, (old, new, 3), {}),
+        (errors.PolicyError, (old, new, POLICY), {}),
+        (errors.PolicyTypeError, (old, new, "2"), {}),
+        (errors.NodeNotFound, (old, new), {"down": ["c"]}),
+        (errors.NodeTypeError, (old, new), {"down": "a"}),
+    ]:
+        with pytest.raises(error):
+            plan_phases(*arguments, **options)
