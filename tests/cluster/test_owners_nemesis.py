@@ -69,7 +69,7 @@ def test_one_of_each_fault_of_a_worker(tmp_path):
 
 def test_many_faults(tmp_path):
     faults = [kill, pause, cut, cut_all, restart_workers, restart_nodes, kill_node]
-    faults *= round(scaled(2))
+    faults *= scaled(2, 4)
     random.Random(SEED).shuffle(faults)
     with fleet_in(tmp_path, 128, TIMEOUT_S) as fleet:
         assert run(fleet, 3, faults) == []
