@@ -15,14 +15,17 @@ redirects = {old: f"{'../' * old.count('/')}{new}.html" for old, new in moved.it
 
 
 def add_toctrees(app, name, source):
-    """Make the sidebar from the links of the two indexes, which also read well on GitHub."""
+    """Make the sidebar from the links of the indexes, which also read well on GitHub."""
     if name == "index":
         for section in source[0].split("\n## ")[1:]:
             caption = section.partition("\n")[0]
             pages = "\n".join(re.findall(r"^- \[.*?\]\((\S+)\.md\)", section, re.MULTILINE))
             source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n{pages}\n```\n"
     elif name == "reference/api":
-        source[0] += "\n```{toctree}\n:hidden:\n:glob:\napi/*\n```\n"
+        pages = "\n".join(re.findall(r"^\| \[.*?\]\((\S+)\.md\)", source[0], re.MULTILINE))
+        source[0] += f"\n```{{toctree}}\n:hidden:\n{pages}\n```\n"
+    elif name == "reference/api/placement":
+        source[0] += "\n```{toctree}\n:hidden:\n:glob:\nplacement-*\n```\n"
 
 
 def setup(app):

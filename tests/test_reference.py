@@ -52,7 +52,7 @@ def test_a_public_name_cannot_vanish(entry: Entry) -> None:
 
 
 def test_every_public_name_of_placement_is_in_the_reference() -> None:
-    page = (REFERENCE / "api" / "placement.md").read_text(encoding="utf-8")
+    page = "".join(path.read_text("utf-8") for path in REFERENCE.glob("api/placement*.md"))
     for name in {*placement.__all__, *ringleader.__all__} - {"__version__"}:
         assert re.search(rf"^from ringleader[\w.]* import {name}$", page, re.M), name
 

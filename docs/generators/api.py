@@ -30,6 +30,12 @@ class Item:
     hidden: str = ""
     members: dict[str, Definition] = field(default_factory=dict)
 
+    @property
+    def file(self) -> str:
+        """The name of the file that describes it, without the suffix."""
+        is_apart = self.page.by_class and self.members
+        return f"{self.page.name}-{markup.anchor(self.title)}" if is_apart else self.page.name
+
 
 class Reference:
     """All items of all pages, and the place where each method is described."""
@@ -62,6 +68,9 @@ class Reference:
 
     def files(self) -> dict[str, str]:
         written = {f"reference/api/{page.name}.md": self._page(page) for page in self.pages}
+        for item in self.items:
+            if item.file != item.page.name:
+                written[f"reference/api/{item.file}.md"] = self._class_page(item)
         rows = ((f"[{page.title}](api/{page.name}.md)", page.summary) for page in self.pages)
         index = [
             NOTICE,
@@ -78,17 +87,28 @@ class Reference:
         for section in page.sections:
             items = self.sections[page.name, section.title]
             named = [item for item in items if isinstance(item.target, Definition)]
-            links = ", ".join(_link(item.title, item.title) for item in named)
+            links = ", ".join(_link(item.title, item, page.name) for item in named)
             contents.append(_filled(f"- **{section.title}:** {links}", "  "))
         blocks.append("\n".join(contents))
         for section in page.sections:
             blocks += [f"## {section.title}", _filled(section.text)]
             for item in self.sections[page.name, section.title]:
-                blocks += self._item(item)
+                blocks += self._item(item, "###") if item.file == page.name else self._brief(item)
         return "\n\n".join(filter(None, blocks)) + "\n"
 
-    def _item(self, item: Item) -> Iterator[str]:
+    def _class_page(self, item: Item) -> str:
+        title, *blocks = self._item(item, "#")
+        package = f"This class belongs to [{item.page.title}]({item.page.name}.md)."
+        return "\n\n".join(filter(None, [NOTICE, title, package, *blocks])) + "\n"
+
+    def _brief(self, item: Item) -> Iterator[str]:
+        """What the package's page says about a class that has a file of its own."""
         yield f"### `{item.title}`"
+        yield markup.from_docstring(item.target.doc.partition("\n\n")[0])
+        yield f"{_link(item.title, item, item.page.name)} has a page of its own."
+
+    def _item(self, item: Item, level: str) -> Iterator[str]:
+        yield f"{level} `{item.title}`"
         if isinstance(item.target, Definition):
             package, _, name = item.path.rpartition(".")
             code = signature(name, item.target, constructor=item.constructor, hidden=item.hidden)
@@ -101,10 +121,10 @@ class Reference:
             elsewhere.setdefault(self.homes[item.page.name, member], []).append(name)
         own = elsewhere.pop(item, [])
         for home, names in elsewhere.items():
-            links = ", ".join(_link(name, f"{home.title}.{name}") for name in names)
+            links = ", ".join(_link(name, home, item.file, name) for name in names)
             yield _filled(f"`{item.title}` shares these members with `{home.title}`: {links}.")
         for name in own:
-            yield f"#### `{item.title}.{name}`"
+            yield f"{level}# `{item.title}.{name}`"
             if (code := signature(name, item.members[name])) != name:
                 yield markup.fenced(code, "python")
             yield self._described(item, item.members[name].doc)
@@ -116,7 +136,7 @@ class Reference:
             meant = self._meant(found[1], item.page) if found[1] else None
             if meant is None or meant is item:
                 return found[0]
-            return _link(found[1], meant.title, "" if meant.page is item.page else meant.page.name)
+            return _link(found[1], meant, item.file)
 
         return CLASS_NAME.sub(linked, markup.from_docstring(doc))
 
@@ -178,9 +198,10 @@ def _qualify(page: Page, items: list[Item]) -> None:
         taken.add(markup.anchor(item.title))
 
 
-def _link(text: str, heading: str, page: str = "") -> str:
-    file = f"{page}.md" if page else ""
-    return f"[`{text}`]({file}#{markup.anchor(heading)})"
+def _link(text: str, item: Item, source: str, member: str = "") -> str:
+    """A link from the file `source` to an item, or to one of its members."""
+    file = "" if item.file == source else f"{item.file}.md"
+    return f"[`{text}`]({file}#{markup.anchor(f'{item.title}.{member}' if member else item.title)})"
 
 
 def _filled(text: str, indent: str = "") -> str:

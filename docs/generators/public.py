@@ -56,6 +56,7 @@ class Page:
         summary: the sentence that the index shows.
         module: the module whose docstring opens the page. Without one, the summary opens it.
         qualified: whether every heading includes the name of the module.
+        by_class: whether each class that has methods gets a file of its own.
     """
 
     name: str
@@ -65,6 +66,7 @@ class Page:
     guides: str = ""
     module: str = ""
     qualified: bool = False
+    by_class: bool = False
 
 
 PAGES = (
@@ -75,6 +77,7 @@ PAGES = (
         "data moves when nodes change.",
         guides="See [the quick start](../../start/ring.md) and [how to place "
         "replicas](../../howto/keys.md#place-replicas).",
+        by_class=True,
         sections=(
             Section(
                 "Rings, nodes and replicas",
@@ -143,8 +146,8 @@ PAGES = (
                     Entry("ringleader.placement.KeyTransfer", "select", constructor=False),
                     Entry("ringleader.placement.KeyDrop", "select", constructor=False),
                 ),
-                "Every locator has the method [`diff`](#locateddiff), which returns a "
-                "`Movement`. See [how to move data](../../howto/move-data.md).",
+                "Every locator has the method [`diff`](placement-located.md#locateddiff), which "
+                "returns a `Movement`. See [how to move data](../../howto/move-data.md).",
             ),
             Section(
                 "Maglev, JumpHash and MultiProbe",
