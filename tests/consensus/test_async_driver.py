@@ -148,6 +148,36 @@ def test_a_snapshot_is_made_in_pieces_on_another_thread_and_restored(tmp_path):
     assert [asyncio.run(life(it)) for it in (b"first", b"second")] == [b"", b"first"]
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("has_read", [False, True])
+def test_a_driver_that_stops_during_a_snapshot_frees_its_cut_and_the_shared_log(tmp_path, has_read):
+    async def main(wal):
+        driver = alone(wal.group(1), CutRegister())
+        running = await leading(driver)
+        await aio.propose(driver, [b"value"])
+        pacer, read = driver._loop_pacer, driver._loop_pacer.read
+
+        def read_and_stop(cut, done):
+            read(cut, done)
+            if has_read:
+                pacer._thread.submit(int).result()
+            driver.close()
+            running.cancel()
+
+        pacer.read = read_and_stop
+        driver.take_snapshot()
+        await asyncio.wait([running])
+        assert driver.machine.pieces.closes == 1
+        await until(lambda: wal.disk.poll() >= 0 and not wal.is_saving)
+        assert driver.machine.pieces.closes == 1
+        assert driver.core.snapshot is None
+
+    with Directory(tmp_path) as disk:
+        wal = Wal(disk, LogIdentity("test", 1))
+        wal.load()
+        asyncio.run(main(wal))
+
+
 def test_a_machine_without_paced_methods_gets_whole_batches():
     async def main():
         driver = alone(MemoryStorage(), Register())

@@ -12,6 +12,7 @@ from functools import partial
 from ringleader.consensus.pacing import Cut
 from ringleader.consensus.paxos.messages import Fetch
 from ringleader.consensus.raft.messages import SnapshotReply
+from ringleader.errors import SnapshotRefused
 from ringleader.limits import REPLICAS_TURN_S, REPLICAS_WAITING_S_MIN, SNAPSHOT_PIECE_BYTES
 
 
@@ -51,6 +52,8 @@ class LoopPacer:
         self._served_s = -math.inf
         self._waiting: deque[Callable[[], None]] = deque()
         self._thread = thread
+        #: The callbacks of the reads that have no answer yet.
+        self._reads: list[Callable[[list[bytes] | Exception], None]] = []
         self._closed = False
 
     def has_time(self) -> bool:
@@ -76,15 +79,26 @@ class LoopPacer:
         """
 
         def work() -> None:
-            self._loop.call_soon_threadsafe(self.soon, partial(done, _read_pieces(cut)))
+            self._loop.call_soon_threadsafe(self.soon, partial(answer, _read_pieces(cut)))
+
+        def answer(pieces: list[bytes] | Exception) -> None:
+            self._reads.remove(done)
+            done(pieces)
 
         if not self._closed:
+            self._reads.append(done)
             self._thread.submit(work)
 
     def close(self) -> None:
         """Wait for the thread that serializes a snapshot, and run no more of the queued work."""
         self._closed = True
         self._thread.shutdown(cancel_futures=True)
+
+    def refuse_reads(self) -> None:
+        """After `close`, end the unanswered reads, so that their cuts are closed and a storage that
+        stays open discards their snapshots."""
+        while self._reads:
+            self._run(partial(self._reads.pop(), SnapshotRefused("the pacer is closed")))
 
     def _next_turn(self) -> None:
         """Renew the budget in a new event-loop iteration, and run queued work within it."""

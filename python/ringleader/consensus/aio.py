@@ -141,6 +141,7 @@ class AsyncDriver(Driver):
         wal = self.storage.wal if isinstance(self.storage, _WalStorage) else None
         with ExitStack() as shutdown:  # Its steps run in reverse order.
             if self._loop_pacer is not None:
+                shutdown.callback(self._loop_pacer.refuse_reads)
                 shutdown.callback(self._loop_pacer.close)
             shutdown.callback(self.close)
             if wal is not None and isinstance(wal.disk, _PolledDisk):
