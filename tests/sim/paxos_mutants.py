@@ -768,7 +768,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "reports nothing of what it had accepted, and promises again",
         "Paxos Made Simple §2.5 (stable storage); Paxos Made Live §5.1",
         (*RETURNS, *_UNNOTICED),
-        setting=replace(FORGETFUL, consensus="paxos"),
+        setting=replace(FORGETFUL, profile="lan-3", consensus="paxos"),
     ),
     _mutant(
         "lost slots not noticed",
