@@ -36,6 +36,8 @@ def ballot(round: int, owner: int) -> int:
 
 
 class Node(CheckedNode):
+    config = Config(window=WINDOW)
+
     def promise(self, term: int, owner: int, *blocks: Block, **more: Any) -> None:
         """Promise durably, and tell."""
         self.term, self.vote, self.role = term, owner, "follower"

@@ -71,7 +71,6 @@ class PaxosChecker(Checker[PaxosShadow]):
     ) -> None:
         super().__init__(voters, clock, config, describe=describe, elected=elected)
         self.window = config.window
-        self._block_bytes_max = config.max_block_bytes
         self._held: dict[tuple[tuple[NodeId, ...], int, bool], bool] = {}
         #: By slot number; [0] is a placeholder.
         self.slots: list[Slot] = [Slot()]
@@ -622,7 +621,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         self._check_term_durable(s, message)
         if message.block is not None:
             sizes = [len(payload) for _, payload in read_block(message.block)[1]]
-            if len(sizes) > 1 and sum(sizes) > self._block_bytes_max:
+            if len(sizes) > 1 and sum(sizes) > core.config.max_block_bytes:
                 self.violate(10, s.id, f"sends {message!r}, which exceeds max_block_bytes")
         if message.report == RANGE:
             self._sent_range(s, message)

@@ -117,3 +117,10 @@ def test_the_mutant_is_caught(name: str) -> None:
 def test_every_rule_has_a_mutant_and_every_mutant_a_seed() -> None:
     assert {name.partition(":")[0] for name in MUTANTS} >= {f"rule {n}" for n in range(1, 6)}
     assert TABLE.seeds().keys() == MUTANTS.keys()
+
+
+@pytest.mark.soak
+def test_a_promise_may_be_as_large_as_the_blocks_that_the_scenario_asks_for() -> None:
+    """The seed draws blocks of 200 bytes, and the scenario raises that to 2,000."""
+    settings = Settings(9, "lan-3", duration_us=3_000_000, consensus="paxos")
+    assert run(settings, scenario=ObjectScenario(switches=True)).failure is None
