@@ -245,6 +245,32 @@ def test_asyncio(hosts, path):
     asyncio.run(asyncio.wait_for(main(), 60))
 
 
+@pytest.mark.daily("ours")
+def test_a_task_that_a_handler_has_started_closes_the_owner(hosts, path):
+    async def main():
+        opened, tasks = asyncio.Future(), asyncio.Queue()
+
+        async def on_gain(partition, token):
+            owner = await opened
+            tasks.put_nowait(asyncio.create_task(owner.close()))
+
+        async with aio.own(hosts, path, "a", partitions=1, on_gain=on_gain) as owner:
+            opened.set_result(owner)
+            await (await tasks.get())
+            assert owner.owned == {}
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
+@pytest.mark.daily("ours")
+def test_a_coroutine_that_nobody_awaits_is_no_gain(workers, caplog):
+    async def load(partition, token): ...
+
+    owner = workers.start("a", partitions=1, on_gain=lambda *given: load(*given))
+    wait_until(lambda: owner.owned or "live.aio" in caplog.text, "it has tried", step=0.005)
+    assert owner.owned == {}
+
+
 FORKER = """
 import os, sys, threading, time
 from ringleader import live

@@ -10,6 +10,7 @@ One thread resumes all terms. It waits neither for the lock service nor for a ha
 
 from __future__ import annotations
 
+import inspect
 import math
 import threading
 from collections.abc import Callable
@@ -21,7 +22,7 @@ from typing import NamedTuple, TypeAlias
 
 from ringleader import limits
 from ringleader._internal.threads import Pool
-from ringleader.errors import CellError, CellUnavailable, MisuseError, SessionLost
+from ringleader.errors import CellError, CellUnavailable, MisuseError, SessionLost, SettingTypeError
 from ringleader.live.worker import Worker, log
 from ringleader.locks.protocol import calls
 from ringleader.locks.protocol.lock import Claim, request
@@ -35,8 +36,14 @@ Handler: TypeAlias = Callable[[int, int], object]
 _CREATING_MAX = 64
 #: After a failure, a partition is tried again after this time.
 _PAUSE_S = 1.0
-#: The terms whose handler the present thread or task has come from, and the end of that call.
-_handling: ContextVar[tuple[Terms, Future[bool]]] = ContextVar("ringleader.live handler")
+#: The terms whose handler the present thread or task has come from. The tasks that a handler starts
+#: share the set, which is emptied when the handler has returned.
+_handling: ContextVar[set[Terms]] = ContextVar("ringleader.live handler")
+
+
+def end_handling() -> None:
+    """Say that the handler has returned, so that a task that it has started may close the owner."""
+    _handling.get().clear()
 
 
 class Handlers(NamedTuple):
@@ -86,9 +93,11 @@ class Terms(Worker):
 
     def refuse_a_handler(self) -> None:
         """Raise an error if the caller is a handler, which would wait for itself in `close`."""
-        terms, call = _handling.get((None, None))
-        if terms is self and call and not call.done():
-            raise MisuseError("a handler cannot close its owner, because that waits for handlers")
+        if self in _handling.get(()):
+            raise MisuseError(
+                "a handler cannot close its owner, because that waits for handlers; as the "
+                "handler's last step, start a thread or a task that closes it"
+            )
 
     def close(self) -> None:
         """Give all partitions up, and wait for their handlers."""
@@ -186,8 +195,9 @@ class Terms(Worker):
         call: Future[bool] = Future()
 
         def run() -> None:
-            _handling.set((self, call))
+            _handling.set({self})
             call.set_result(job())
+            end_handling()
             self._wake.set()
 
         self._pool.add(run)
@@ -198,8 +208,9 @@ class Terms(Worker):
     def _call(self, handler: Handler | None, partition: int, claim: Claim) -> bool:
         """Returns whether the handler has succeeded."""
         try:
-            if handler:
-                handler(partition, claim.generation)
+            if handler and inspect.iscoroutine(result := handler(partition, claim.generation)):
+                result.close()  # its work is not done, so the partition must not be served
+                raise SettingTypeError("a coroutine needs `own` of ringleader.live.aio")
         except BaseException:
             log.exception("%s: a handler failed for partition %d", self._title, partition)
             return False

@@ -20,7 +20,7 @@ from typing import Self, TypeVar
 from ringleader._internal.threads import start_thread
 from ringleader.errors import MisuseError
 from ringleader.live import owners
-from ringleader.live._terms import Handler
+from ringleader.live._terms import Handler, end_handling
 from ringleader.live.owners import BaseOwner, BaseRouter
 from ringleader.locks.aio.client import Opening
 from ringleader.locks.protocol.watch import checked
@@ -154,8 +154,11 @@ def _in_loop(handler: Handler | None) -> Handler | None:
     loop = asyncio.get_running_loop()
 
     async def handle(partition: int, token: int) -> None:
-        if inspect.isawaitable(result := handler(partition, token)):
-            await result
+        try:
+            if inspect.isawaitable(result := handler(partition, token)):
+                await result
+        finally:
+            end_handling()  # the handler's thread hears of that only after the next tasks have run
 
     def call(partition: int, token: int) -> None:
         if loop.is_running():

@@ -154,7 +154,8 @@ class Owner(BaseOwner):
         """Leave the workers, wait for `on_release` of each partition, and hand it over.
 
         Raises:
-            MisuseError: the caller is one of this owner's handlers.
+            MisuseError: the caller is one of this owner's handlers. As its last step, a handler may
+                start a thread or a task that closes the owner.
         """
         self._worker.close()
 
