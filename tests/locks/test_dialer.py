@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import socket
+import struct
 import threading
 from collections import Counter
 from concurrent.futures import Future
 from contextlib import nullcontext
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
-from ringleader.locks import _dialer, jute, options
+from ringleader import errors
+from ringleader.locks import _dialer, aio, jute, options
 from ringleader.locks._dialer import Answer, Dialer
 from ringleader.locks._names import Names
 from ringleader.locks.jute import Op, Xid
@@ -215,3 +219,24 @@ def test_a_name_has_all_its_addresses_and_outlasts_a_failure_of_dns(monkeypatch)
     is_up.set()
     addresses()  # the lookup that hung may have seen no answer
     assert addresses() == answers
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("resets", "said"), [(True, "reset"), (False, "connection was closed")])
+def test_asyncio_says_why_a_probe_got_no_reply(resets, said):
+    """TLS 1.3 reports a refused client certificate at the same point as a reset."""
+
+    async def refuse(reader, writer):
+        await reader.read(4)
+        linger = struct.pack("ii", resets, 0)
+        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+        writer.close()
+
+    async def main():
+        listen = partial(asyncio.start_server, refuse, "127.0.0.1", 0)
+        async with await listen() as first, await listen() as second:
+            hosts = [f"127.0.0.1:{each.sockets[0].getsockname()[1]}" for each in (first, second)]
+            with pytest.raises(errors.CellUnavailable, match=said):
+                await aio.connect(hosts, connect_timeout=1)
+
+    asyncio.run(main())

@@ -200,8 +200,10 @@ class Dialer:
                     continue
                 if probe.result().serves:
                     serving[server] = probe.result().round_trip_s
-                else:
+                elif probe.result().reply:
                     troubles[server] = "the server takes no sessions now"
+                else:
+                    troubles[server] = "the connection was closed"
                 if server in serving and server not in self._refusing:
                     until_s = min(until_s, now_s + (now_s - began_s) * _NEAR_SHARE + _OTHERS_S)
                 else:  # the server may soon be of use, so silent ones do not get all their time

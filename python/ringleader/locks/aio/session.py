@@ -204,6 +204,8 @@ class _Probe(asyncio.Protocol):
             self.answer.set_result(Answer(data[:PROBE_REPLY_BYTES_MAX], took_s))
 
     def connection_lost(self, error: Exception | None) -> None:
+        if error and not self.answer.done():  # in TLS 1.3, a refused certificate is reported here
+            self.answer.set_exception(error)
         self.data_received(b"")
 
 
