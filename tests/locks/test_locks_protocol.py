@@ -11,7 +11,7 @@ import pytest
 from services.locks.lone import Client, Lone
 
 from ringleader import errors
-from ringleader.locks import options
+from ringleader.locks import claims, options
 from ringleader.locks.jute import Code, Op
 from ringleader.locks.protocol import lock, znodes
 from ringleader.locks.protocol.election import Candidate
@@ -480,3 +480,10 @@ def test_a_waiter_gives_up_after_the_grace_period(world):
     run_all(world, [steps := claim_on(session).acquire(math.inf)], 1)
     session.transport.is_silent = True
     assert 8 <= world.seconds_until(errors.CellUnavailable, steps) <= 12
+
+
+def test_a_claim_looks_only_at_the_older_claims_that_exclude_it():
+    markers = b"__rlock__", b"__lock__", b"__READ__", b"__rlock__", b"__WRIT__", b"__lock__"
+    names = [b"id%b%010d" % (marker, number) for number, marker in enumerate(markers)]
+    assert claims.up_to(names[3], names) == [names[1], names[3]]
+    assert claims.up_to(names[4], names) == names[:5]

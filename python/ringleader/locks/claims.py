@@ -71,9 +71,13 @@ def among(names: Iterable[bytes]) -> list[Claim]:
 
 
 def up_to(name: bytes, names: Iterable[bytes]) -> list[bytes]:
-    """The names without those whose number is higher than that of a claim."""
+    """The names without those that a claim never waits for: the ones with a higher number, and
+    for a shared claim the other shared ones."""
     number = name[-_DIGITS:]
-    return [each for each in names if each[-_DIGITS:] <= number]
+    older = [each for each in names if each[-_DIGITS:] <= number]
+    if name.endswith(_SHARED, 0, -_DIGITS):
+        return [each for each in older if each == name or not each.endswith(_SHARED, 0, -_DIGITS)]
+    return older
 
 
 def holding(queue: list[Claim]) -> list[Claim]:

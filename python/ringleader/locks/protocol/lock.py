@@ -225,8 +225,7 @@ class Claim:
         for claim in claims.among(claims.up_to(name, names)):
             if claim.name == name:
                 return nearest and child(self._lock, nearest)
-            if not (self._wanted.is_shared and claim.is_shared):
-                nearest = claim.name
+            nearest = claim.name
         raise ClaimDeleted(f"{text(self._lock)}: somebody deleted the claim while it waited")
 
     # --- giving up ------------------------------------------------------------------------------
