@@ -9,6 +9,7 @@ import subprocess
 import sys
 from functools import partial
 from itertools import pairwise
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -16,6 +17,7 @@ import pytest
 
 from ringleader import HashRing, Node, Replicas, errors, hashing, placement
 from ringleader.placement import NO_NODE, JumpHash, Rendezvous, plan_phases
+from ringleader.placement.plan import make_plan
 
 KEYS = [f"user:{number}" for number in range(200)]
 POLICY = Replicas({"eu": 2, "us": 1})
@@ -199,12 +201,43 @@ def test_without_ranges_each_copy_comes_once_from_the_nearest_replica() -> None:
     )
 
 
-def test_plans_and_their_work_can_be_pickled_after_use(phases: Any) -> None:
-    for it in (phases[1].transfers[0], *phases[-1].drops[:1]):
+def test_work_without_ranges_can_be_pickled_after_use() -> None:
+    phases = MOVES["keys"]()
+    for it in (phases[1].transfers[1], phases[-1].drops[0]):
         selected = it.select(KEYS)
-        assert pickle.loads(pickle.dumps(it)).select(KEYS) == selected
+        assert pickle.loads(pickle.dumps(it)).select(KEYS) == selected != []
+
+
+def test_a_pickled_plan_selects_the_same_keys() -> None:
+    def selected(plan: Any) -> list[list[str]]:
+        return [it.select(KEYS) for phase in plan.phases for it in (*phase.transfers, *phase.drops)]
+
     plan = OLD.diff(NEW).plan()
-    assert len(plan.phases) == len(pickle.loads(pickle.dumps(plan)).phases)
+    before = selected(plan)
+    assert any(before)
+    assert selected(pickle.loads(pickle.dumps(plan))) == before
+
+
+def test_work_with_ranges_is_pickled_without_its_locator() -> None:
+    secret = b"sixteen byte key"
+    seed = int.from_bytes(secret, "little")
+    old, new = (HashRing(nodes, hash="siphash13", seed=seed) for nodes in (NODES[:4], NODES))
+    assert secret[:8] in pickle.dumps(old)
+    step = old.diff(new).plan().steps[0]
+    for it in (step.transfers[0], step.drops[0]):
+        it.select(KEYS)
+        assert list(vars(it)) == [field.name for field in dataclasses.fields(it)]
+        assert pickle.dumps(it) == pickle.dumps(dataclasses.replace(it))
+        with pytest.raises(errors.SpaceError, match="send the whole Plan"):
+            pickle.loads(pickle.dumps(it)).select(KEYS)
+    assert secret[:8] not in pickle.dumps(step)
+
+
+def test_a_plan_needs_only_the_public_attributes_of_a_movement() -> None:
+    movement = OLD.diff(NEW, POLICY)
+    public = {name: getattr(movement, name) for name in dir(movement) if name[0] != "_"}
+    plan = make_plan(SimpleNamespace(**public))
+    assert plan.to_dict() == movement.plan().to_dict()
 
 
 def test_a_transfer_has_only_its_documented_fields() -> None:
@@ -212,7 +245,7 @@ def test_a_transfer_has_only_its_documented_fields() -> None:
     assert (
         " ".join(dataclasses.asdict(transfer)) == "source target starts ends length bytes seconds"
     )
-    with pytest.raises(errors.SpaceError, match="not from one of its locators"):
+    with pytest.raises(errors.SpaceError, match="no locator to hash keys with"):
         placement.Transfer(**dataclasses.asdict(transfer)).select(KEYS)
 
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
@@ -169,6 +169,10 @@ class Plan(Generic[MovementT]):
     def __getstate__(self) -> dict[str, object]:
         return {name: value for name, value in vars(self).items() if name != "phases"}
 
+    def __setstate__(self, state: dict[str, object]) -> None:
+        vars(self).update(state)
+        _give_locator(self.movement, self.steps)
+
     def to_dict(self) -> dict[str, Any]:
         """The plan as plain dicts, lists, strings and numbers (docs/formats/saved.md)."""
         movement = self.movement
@@ -283,6 +287,15 @@ def _bytes(name: str, value: object, least: int) -> int:
     if not least <= amount <= limits.PLAN_BYTES_MAX:
         raise SettingError(f"{name}={amount} is not in {least} ... {limits.PLAN_BYTES_MAX}")
     return amount
+
+
+def _give_locator(movement: MovedPieces, steps: Sequence[Step]) -> None:
+    """Let the transfers and drops hash keys as the old locator does."""
+    change: Change | None = getattr(movement, "_change", None)  # a user's own class has none
+    if change is not None:
+        for step in steps:
+            for work in (*step.transfers, *step.drops):
+                work._hash_by(change.old.locator)
 
 
 def _densities(movement: MovedPieces, given: object) -> list[int] | None:
@@ -436,7 +449,7 @@ def make_plan(
             None if sizes is None else sizes[at],
             took if timed else None,
         )
-        rows[step].append(transfer._hashed_by(movement._change.old.locator))
+        rows[step].append(transfer)
     made = []
     for number, row in enumerate(rows):
         made.append(
@@ -449,6 +462,7 @@ def make_plan(
                 busy[number][1] if row else None,
             )
         )
+    _give_locator(movement, made)
     whole = lanes.busiest(costs, link_costs, np.zeros(len(costs), np.uint32), 1)[0][0]
     return Plan(
         movement,
@@ -537,8 +551,7 @@ def _drops(
     drops: list[list[Drop]] = [[] for _ in range(int(when.max()) + 1)]
     for key, group, length in zip(keys.tolist(), ranges, lengths, strict=True):
         step, node = divmod(key, size)
-        drop = Drop(movement.names[node], *group, length)
-        drops[step].append(drop._hashed_by(movement._change.old.locator))
+        drops[step].append(Drop(movement.names[node], *group, length))
     return drops
 
 

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Literal, Self, TypeVar, overload
+from typing import Literal, TypeVar, overload
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringleader.containers import Container, recognise
-from ringleader.forks import cached_property
+from ringleader.errors import SpaceError
 from ringleader.keys import ArrowArray, ArrowStream, Key, KeyColumn
-from ringleader.placement.bases import TableLocator
 from ringleader.placement.change import Change
 from ringleader.placement.key_ranges import KeyRanges
+from ringleader.placement.locator import BasicLocator
 from ringleader.placement.ranges import CIRCLE
 
 _Key = TypeVar("_Key", bound=Key)
@@ -42,6 +42,8 @@ class _Selecting:
 
         Raises:
             KeyTypeError, KeyRangeError, KeyEncodingError, ColumnError: as `lookup`.
+            SpaceError: this is a `Transfer` or a `Drop` that was pickled, copied or made apart from
+                its `Plan`. It has only its fields, and no locator to hash keys with.
         """
         container = recognise(keys).rows()
         found = self._rows(container)
@@ -53,27 +55,39 @@ class _Selecting:
 
 
 class _OfRanges(_Selecting):
-    """A transfer or a drop that lists its ranges."""
+    """A transfer or a drop that lists its ranges.
+
+    Programs send these to workers, and convert them to tables. A locator is large and may have a
+    secret seed, so it stays out of the fields, of `vars` and of pickles.
+    """
+
+    __slots__ = ("_locator", "_ranges")
 
     starts: NDArray[np.uint64]
     ends: NDArray[np.uint64]
-    #: It is no field, because programs convert the fields to tables.
-    _locator: TableLocator | None = None
+    _locator: BasicLocator
+    _ranges: KeyRanges | None
 
-    def _hashed_by(self, locator: object) -> Self:
-        if isinstance(locator, TableLocator):
-            vars(self)["_locator"] = locator
-        return self
-
-    @cached_property
-    def _ranges(self) -> KeyRanges:
-        return KeyRanges(self._locator, self.starts, self.ends)
+    def _hash_by(self, locator: BasicLocator) -> None:
+        object.__setattr__(self, "_locator", locator)
+        object.__setattr__(self, "_ranges", None)
 
     def _rows(self, keys: Container) -> NDArray[np.intp]:
-        return self._ranges.rows(keys)
+        try:
+            locator, ranges = self._locator, self._ranges
+        except AttributeError:
+            raise SpaceError(
+                f"this {type(self).__name__} has no locator to hash keys with, because it was "
+                "pickled, copied or made apart from its plan; send the whole Plan to this process, "
+                "or call plan_phases in it"
+            ) from None
+        if ranges is None:
+            ranges = KeyRanges(locator, self.starts, self.ends)
+            object.__setattr__(self, "_ranges", ranges)
+        return ranges.rows(keys)
 
     def __getstate__(self) -> dict[str, object]:
-        return {name: value for name, value in vars(self).items() if name != "_ranges"}
+        return vars(self)
 
 
 @dataclass(frozen=True, eq=False)
@@ -121,6 +135,8 @@ class Drop(_OfRanges):
 class KeyTransfer(_Selecting):
     """The keys that one node copies to another, if the locators have no ranges. There may be none.
 
+    Its pickle contains both locators, including a secret seed.
+
     Attributes:
         source, target: the nodes' names.
     """
@@ -142,6 +158,8 @@ class KeyTransfer(_Selecting):
 
 class KeyDrop(_Selecting):
     """The keys that one node drops, if the locators have no ranges. There may be none.
+
+    Its pickle contains both locators, including a secret seed.
 
     Attributes:
         node: its name.
