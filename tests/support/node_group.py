@@ -130,7 +130,7 @@ class Node:
         else:
             core = MultiPaxos(self.name, members, config=PaxosConfig(**TICKS), seed=seed)
         with warnings.catch_warnings():  # These replicas make each snapshot in one call.
-            warnings.filterwarnings("ignore", "Store.cut will never be called", RuntimeWarning)
+            warnings.filterwarnings("ignore", r"\w+\.cut will never be called", RuntimeWarning)
             driver = Driver(
                 core,
                 MemoryStorage(),

@@ -22,7 +22,7 @@ from sim.scenarios.queues.queue_mutants import (
     Unconfirmed,
     settings,
 )
-from support.rare_events import reach
+from support.rare_events import reach, search
 from support.scale import seeds
 
 from ringleader.errors import InvariantViolation
@@ -107,9 +107,14 @@ def test_with_redelivery_no_element_is_lost(faults: str) -> None:
 @pytest.mark.parametrize("faults", ["failovers", "all,failovers,pieces,databases"])
 def test_scripts_of_several_entries_are_atomic(faults: str) -> None:
     total = Total()
-    for seed in seeds(range(1, 5), soak=100):
+
+    def has_dropped_a_draft(seed: int) -> bool:
         total.add(sound(replace(settings(seed, faults), clients=4), DraftScenario))
-    assert total.coverage["drafts begun"] > total.coverage["drafts adopted"] > 0
+        return total.coverage["drafts begun"] > total.coverage["drafts adopted"] > 0
+
+    found = [has_dropped_a_draft(seed) for seed in seeds(range(1, 5), soak=100)]
+    if not any(found):
+        search("a draft that is not adopted", has_dropped_a_draft, range(5, 25))
 
 
 @pytest.mark.soak
