@@ -126,6 +126,9 @@ REFUSED = {
     "line 4 is not valid utf-16": TEXT.encode("utf-16")[:-1],
     "--skip-lines 2": b"Title\n\n" + CSV,
     "'Our users' looks like a title: if the header is line 3": b"Our users,\n,\nn,ID\n1,2\n",
+    "'ID' looks like a title: if the header is line 2": b"ID,\nid,n\n1,2\n",
+    "the first row is empty: if the header is line 2": b'"",""\nid,n\n1,2\n',
+    "if these are wrong, see --separator": b"name,type\nfoo,ID\n",
     "write one of 'Id', 'ID ' exactly": b"Id;ID \n1;2\n",
     "column 'id', row 3 (line 4) is empty": b"id,n\n,\n1,a\n,b\n",
     "damaged gzip": gzip.compress(CSV)[:-9],
@@ -177,6 +180,8 @@ def test_what_may_surprise_gets_a_note(run: Run, words: str) -> None:
     ("args", "data", "keys"),
     [
         ("--column id", b"n; ID \n1;a\n", ["a"]),
+        ("--column id", b"ID,type\na,id\n", ["a"]),
+        ("--column id", b"\t\nid\tn\na\t1\n", ["a"]),
         ("--column id", b"ID,id\na,b\n", ["b"]),
         ("--column id", b'{"ID": "a"}\n', ["a"]),
         ("--column id --nulls skip", b'{"ID": "a"}\n{"id": "b"}\n', ["b"]),
@@ -430,6 +435,25 @@ def test_a_folder_with_the_exact_name_counts_before_a_column_in_capitals(run: Ru
     Path("logs/id=a").mkdir(parents=True)
     Path("logs/id=a/k.csv").write_bytes(b"ID,n\nb,1\n")
     assert placed(run, "logs --column id") == expected(["a"])
+
+
+@pytest.mark.parametrize(("data", "count"), [(b"x,y\n1,2\n,\n3,4\n", 3), (b",\nx,y\n1,2\n", 2)])
+def test_a_folder_gives_rows_of_empty_cells_a_key_too(run: Run, data: bytes, count: int) -> None:
+    Path("logs/id=a").mkdir(parents=True)
+    Path("logs/id=a/k.csv").write_bytes(data)
+    assert placed(run, "logs --column id") == expected(["a"] * count)
+
+
+@pytest.mark.parametrize("name", ["k.csv", "k.xlsx"])
+@pytest.mark.parametrize("label", ["Total", "Toby"])
+def test_a_total_may_be_labelled_in_the_first_column(run: Run, name: str, label: str) -> None:
+    Path("k.csv").write_text(f"name,id\nAnn,1001\n{label},2003\n,\n", "utf-8")
+    book = pytest.importorskip("openpyxl").Workbook()
+    for row in (["name", "id"], ["Ann", 1001], [label, 2003]):
+        book.active.append(row)
+    book.save("k.xlsx")
+    told = run(*ASSIGN, name, "--column", "id").stderr
+    assert ("'2003' was placed as a key; if it is the sum" in told) == (label == "Total")
 
 
 def test_a_sheet_with_a_title_and_a_total(run: Run, refused: Refused) -> None:

@@ -98,6 +98,9 @@ def test_only_a_file_is_suspected_of_being_a_table(names: str, tmp_path: Path) -
         ("name,weight,zone\na,1,eu", 1),
         ("Caches\nname,weight\na,1", 1),
         ("name,weight\na,1\nb", 3),
+        ("ticket,name,weight\n#4711,a,1\n,b,1", 2),
+        ("Cache,IP,Weight\na,10.0.0.1,1", 1),
+        ("Redis node,Shard,Weight\na,1,1", 1),
         ("name,weight\na,1,5", 2),
         ("name,weight\na,1\nname,weight", 3),
         ("name,weight\na,1\nTotal,1", 3),
@@ -210,6 +213,11 @@ def test_ordinary_names_get_no_note(run: Run) -> None:
         ("sep=,\nname,weight\na,1\nb,2\n", ""),
         ("sep=|\r\n Server |WEIGHT\r\na|1\r\nb|2\r\n", ""),
         ("Remarks;Name;Weight\nold;a;1\n;b;2\n;;\n", "these columns were ignored: 'Remarks'."),
+        (
+            'name,weight,Why\na,1,"old, see #12"\n#c,1,gone\nb,2,\n',
+            "these columns were ignored: 'Why'.",
+        ),
+        ("Why,name,weight\n# new\nsee #12,a,1\n,b,2\n", "these columns were ignored: 'Why'."),
     ],
 )
 def test_tables_as_spreadsheets_save_them(text: str, noted: str) -> None:

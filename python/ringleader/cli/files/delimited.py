@@ -30,12 +30,12 @@ from ringleader.cli.files.reading import (
     ReadOptions,
     arrow_errors,
     header_of,
-    key_column,
-    title_hint,
+    key_column_of_table,
 )
 from ringleader.cli.files.streams import ENCODING_HINT, InputStream, line_blocks
 from ringleader.errors import FormatError
 
+_SEPARATORS = ",;\t|"
 _LINE = re.compile(rb"[^\r\n]*(?:\r\n?|\n)")
 _PADDING = re.compile(rb" +[,\r\n]")
 
@@ -177,6 +177,11 @@ class _Block:
         filled = [column.is_valid().to_numpy(zero_copy_only=False) for column in columns]
         return np.asarray(np.any(filled, axis=0))
 
+    def first_cell(self, width: int, row: int) -> str:
+        """Return the first of the `width` cells of a row."""
+        (column,) = self.parsed(width, [0])
+        return bytes(column[row].as_py() or b"").decode(errors="replace")
+
     def _check_width(self, width: int) -> None:
         """Raise a `FormatError` for the first row that does not have `width` cells."""
         quoted = self._quoted_cell()
@@ -210,9 +215,8 @@ def read_csv(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
     except (UnicodeDecodeError, csv.Error) as error:
         raise FormatError(f"{file}: the header cannot be read: {error}; {ENCODING_HINT}") from None
     names = header_of(cells, how, file)
-    key = key_column(
-        names, how, file, "" if how.columns_in(names) else _hint(names, head, line, how)
-    )
+    hint = "; if these are wrong, see --separator, --skip-lines and --no-header"
+    key = key_column_of_table(names, _rows_below(head, line, how), how, file, "line", hint)
     if not how.no_header:
         first = _Block(first.data[len(header) :], first.line_at(len(header)), separator, file, how)
     wanted = list(range(len(names))) if how.keep_columns else [key]
@@ -240,7 +244,10 @@ def read_csv(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
                 columns.append((name, array))
         keys = arrays[wanted.index(key)]
         where = partial(place, names[key])
-        yield Piece(names[key], keys, where, columns, written="text", untyped=True)
+        label = partial(
+            block.first_cell, len(names), -1 if rows is None else int(rows.max(initial=0))
+        )
+        yield Piece(names[key], keys, where, columns, written="text", untyped=True, label=label)
         done += count
 
 
@@ -258,7 +265,7 @@ def _start(texts: Iterator[bytes], how: ReadOptions, file: str) -> tuple[bytes, 
     """
     number, declared = 0, None
     is_header_due = how.skips_empty_rows and not how.no_header
-    blank = b"\r\n" + (how.separator or ",;").encode() * is_header_due
+    blank = b"\r\n" + (how.separator or _SEPARATORS).encode() * is_header_due
     for text in texts:
         for line in _LINE.finditer(text):
             number += 1
@@ -286,7 +293,7 @@ def _first_row(text: bytes, separator: str, how: ReadOptions) -> list[str]:
 def _separator(head: bytes, stream: InputStream, how: ReadOptions) -> str:
     """Choose the separator that gives the header the key column, or else the most columns."""
     usual = "\t" if stream.suffix == ".tsv" else ","
-    rows = {each: _first_row(head, each, how) for each in usual + ",;\t|"}
+    rows = {each: _first_row(head, each, how) for each in usual + _SEPARATORS}
     if not how.no_header:
         exact = [each for each, row in rows.items() if how.column in row]
         ranks = {each: (bool(how.columns_in(row)), len(row)) for each, row in rows.items()}
@@ -300,13 +307,12 @@ def _separator(head: bytes, stream: InputStream, how: ReadOptions) -> str:
     return usual
 
 
-def _hint(names: list[str], head: bytes, first: int, how: ReadOptions) -> str:
-    """Return advice for the error that the key column is not in the header."""
+def _rows_below(head: bytes, first: int, how: ReadOptions) -> Iterator[tuple[int, list[str]]]:
+    """Yield the number and the cells of each line below the first, once for each separator."""
     lines = head[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)[1:TITLE_ROWS_MAX]
     for number, line in enumerate(lines, first + 1):
-        if any(how.columns_in(_first_row(line, each, how)) for each in ",;\t|"):
-            return title_hint(names, "line", number)
-    return "; if these are wrong, see --separator, --skip-lines and --no-header"
+        for separator in how.separator or _SEPARATORS:
+            yield number, _first_row(line, separator, how)
 
 
 def _blocks(

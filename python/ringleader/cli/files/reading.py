@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias
 
 from ringleader.errors import ColumnNotFound, FormatError, nearest
@@ -92,6 +92,8 @@ class Piece:
     fraction: float | None = None
     #: The keys are written as in CSV, which does not tell numbers from text.
     untyped: bool = False
+    #: Gives the first cell of the last row, where a spreadsheet labels its sums.
+    label: Callable[[], str] = str
 
 
 def row_namer(prefix: str, numbers: Sequence[int]) -> Where:
@@ -128,13 +130,28 @@ def key_column(names: list[str], how: ReadOptions, file: str, hint: str = "") ->
     return found[0]
 
 
-def title_hint(title: Sequence[str], unit: str, number: int) -> str:
-    """Return advice for a first row, with the cells `title`, above a header with this number."""
-    text = " ".join(filter(None, title))[:80]
-    return (
-        f"; {text!r} looks like a title: if the header is {unit} {number}, "
-        f"use --skip-lines {number - 1}"
-    )
+def key_column_of_table(
+    names: list[str],
+    below: Iterable[tuple[int, list[str]]],
+    how: ReadOptions,
+    file: str,
+    unit: str,
+    hint: str,
+) -> int:
+    """Do as `key_column`, but refuse a first row that is a title, and name it.
+
+    `below` has the numbers and cells of the next rows, which a message counts as `unit`.
+    """
+    if how.column is not None and how.column not in names:
+        title = [*filter(None, names)]
+        for number, row in below:
+            if how.columns_in(row) and len(title) < max(2, len([*filter(None, row)])):
+                text = " ".join(title)[:80]
+                what = f"{text!r} looks like a title" if text else "the first row is empty"
+                hint = f"; {what}: if the header is {unit} {number}, use --skip-lines {number - 1}"
+                how = replace(how, is_column_exact=True)  # `Email` may be the title above `email`
+                break
+    return key_column(names, how, file, hint)
 
 
 def header_of(cells: list[str], how: ReadOptions, file: str) -> list[str]:

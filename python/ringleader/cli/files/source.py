@@ -68,9 +68,9 @@ def read_batches(
     floats = WholeFloats(how, len(inputs))
     for index, each in enumerate(inputs):
         floats.start_file()
-        total = ""
+        last = None
         for file, piece in _partitioned(each, how, stdin):
-            total = _total_in(piece) if len(piece.keys) else total
+            last = replace(piece) if len(piece.keys) else last
             piece.keys = floats.keys_of(piece)
             batch = _batch(piece, how, file)
             null_count += len(piece.keys) - len(batch.keys)
@@ -89,7 +89,7 @@ def read_batches(
             if piece.fraction is not None:
                 batch.fraction = (index + piece.fraction) / len(inputs)
             yield batch
-        if total:
+        if last and last.untyped and (total := _total_in(last)):
             how.notes.setdefault("total", total)
     if not model:  # the last batch has no rows, but it names the columns
         yield batch
@@ -100,10 +100,12 @@ def read_batches(
 
 def _total_in(piece: Piece) -> str:
     """Return a note if the last of these rows of a text file or a sheet looks like a sum."""
-    last = piece.keys[-1] if piece.untyped else None
-    key = last if last is None or isinstance(piece.keys, list) else last.as_py()
-    text = key.decode(errors="replace") if isinstance(key, bytes) else ""
-    if not TOTAL.fullmatch(text.strip()):
+    last = piece.keys[-1]
+    key = last if isinstance(piece.keys, list) else last.as_py()
+    if not isinstance(key, bytes):
+        return ""
+    text = key.decode(errors="replace")
+    if not (TOTAL.fullmatch(text.strip()) or TOTAL.fullmatch(piece.label().strip())):
         return ""
     place = piece.where(len(piece.keys) - 1)
     return f"{place}: {text!r} was placed as a key; if it is the sum of the table, remove that row."
@@ -134,10 +136,11 @@ def _partitioned(each: Input, how: ReadOptions, stdin: BinaryIO) -> Iterator[tup
     folders, such as `day=1`."""
     if how.column in each.partition:
         how = replace(how, is_column_exact=True)  # the folder has exactly that name
+        every_row = replace(how, skips_empty_rows=False)  # the folder gives an empty row a key too
         try:
-            next(_pieces(each.path, replace(how, nulls="refuse", keep_columns=False), stdin))
+            next(_pieces(each.path, replace(every_row, nulls="refuse", keep_columns=False), stdin))
         except ColumnNotFound:
-            how = replace(how, keyless=True)
+            how = replace(every_row, keyless=True)
             if how.key_type is None and not how.ints_are_text:
                 how.notes["folders"] = (
                     f"{how.column!r} is in the names of folders, and was hashed as text; for "

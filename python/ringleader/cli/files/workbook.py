@@ -19,9 +19,8 @@ from ringleader.cli.files.reading import (
     Piece,
     ReadOptions,
     header_of,
-    key_column,
+    key_column_of_table,
     listed,
-    title_hint,
 )
 from ringleader.cli.files.records import Records, key_text, pieces_of
 from ringleader.cli.files.streams import InputStream
@@ -44,17 +43,16 @@ def read_workbook(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
         raise FormatError(f"{file}: the sheet is empty")
     names = header_of(_headings(first[1], how), how, file)
     hint = "; if these are wrong, see --skip-lines and --no-header"
-    if how.column is not None and not (how.keyless or how.columns_in(names)):
-        for number, row, _ in islice(rows, TITLE_ROWS_MAX):
-            if row and how.columns_in(_headings(row, how)):
-                hint = title_hint(names, "row", number)
-                break
-    key = key_column(names, how, file, hint)
+    ahead = [*islice(rows, TITLE_ROWS_MAX)]
+    below = ((number, _headings(row, how)) for number, row, _ in ahead if row)
+    key = key_column_of_table(names, below, how, file, "row", hint)
+    last: Row = {}
     prefix = f"{file}: column {names[key]!r}, row"
 
     def batches() -> Iterator[Records]:
+        nonlocal last
         batch, characters = Records([], [], []), 0
-        for number, row, formulas in chain([first] if how.no_header else [], rows):
+        for number, row, formulas in chain([first] if how.no_header else [], ahead, rows):
             if not row and how.nulls != "keep":
                 how.note_blanks(file)
                 continue
@@ -67,6 +65,7 @@ def read_workbook(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
                 if how.keep_columns or column == key:
                     _note_formula(row.get(column), book, how, f"{file}: row {number}")
             text = None if how.keyless else _key(row.get(key), how, prefix, number)
+            last = row
             batch.numbers.append(number)
             batch.keys.append(text)
             characters += len(text or "")
@@ -83,7 +82,7 @@ def read_workbook(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
         return names[index] if index < len(names) else str(index + 1)
 
     for piece in pieces_of(batches(), names[key], prefix, how, title, range(len(names))):
-        piece.untyped = True
+        piece.untyped, piece.label = True, lambda: last[0].text if 0 in last else ""
         yield piece
 
 

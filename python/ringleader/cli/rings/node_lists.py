@@ -29,6 +29,8 @@ _WEIGHT_HEADINGS = ("weight", "weights")
 _NAME_HEADING = re.compile(
     r"(?i)(node|server|host|machine|instance|backend|shard)([ _-]?(name|id))?s?|names?|address|ip"
 )
+#: Beside further columns, only these leave no doubt that theirs has the names.
+_PLAIN_NAME_HEADING = re.compile(r"(?i)(node|server)([ _-]?name)?s?|names?")
 #: Columns that would decide where keys go, so that a table must not be read without them.
 _SETTING_HEADING = re.compile(r"(?i)dc|data[ _-]?cent(er|re)|region|zone|az|rack|port|tags?")
 _SEPARATOR_LINE = re.compile(r'(?i)"?sep=([,;|\t])"?[,;\t]*')
@@ -91,11 +93,16 @@ def read_nodes(path: str, note: Note = _unsaid) -> list[Node]:
         raise type(error)(f"{path}: {error}") from None
 
 
+def _has_content(line: str) -> bool:
+    return bool(line.replace(",", "").replace(";", "").strip())
+
+
 def _of_text(text: str, is_file: bool, note: Note) -> list[Node]:
+    written = dict(enumerate(re.split(r"\r\n?|\n", text), 1))
     lines = {
         number: line
-        for number, whole in enumerate(re.split(r"\r\n?|\n", text), 1)
-        if (line := _COMMENT.sub("", whole)).replace(",", "").replace(";", "").strip()
+        for number, whole in written.items()
+        if _has_content(line := _COMMENT.sub("", whole))
     }
     first = next(iter(lines), 0)
     declared = _SEPARATOR_LINE.fullmatch(lines.get(first, ""))
@@ -103,7 +110,7 @@ def _of_text(text: str, is_file: bool, note: Note) -> list[Node]:
         del lines[first]
     delimiter = declared[1] if declared else None
     try:
-        return _of_lines(lines, delimiter, is_file, note)
+        return _of_lines(lines, written, delimiter, is_file, note)
     except (NodeError, WeightError):
         _refuse_a_title(lines, delimiter)
         raise
@@ -126,15 +133,16 @@ def _refuse_a_title(lines: dict[int, str], delimiter: str | None) -> None:
 
 
 def _of_lines(
-    lines: dict[int, str], delimiter: str | None, is_file: bool, note: Note
+    lines: dict[int, str], written: dict[int, str], delimiter: str | None, is_file: bool, note: Note
 ) -> list[Node]:
-    """Parse the lines that have content, by their numbers."""
+    """Parse the lines that have content, by their numbers. `written` has their comments too."""
     first = next(iter(lines), 0)
     with _at_line(first):
         table = _Table.under(lines[first], delimiter) if lines else None
     if table is not None:
         lines = {number: line for number, line in lines.items() if number != first}
-        if table.ignored:
+        if table.ignored:  # a remark may have a #
+            lines = {at: it for at, it in written.items() if at > first and table.is_row(it)}
             note(f"these columns were ignored: {', '.join(map(repr, table.ignored.values()))}.")
     may_have_rows = is_file and table is None and len(lines) > 1
     nodes = []
@@ -222,7 +230,10 @@ class _Table(NamedTuple):
         del others[weights[0]]
         names = [at for at in others if len(others) == 1 or _NAME_HEADING.fullmatch(others[at])]
         has_settings = len(others) > 1 and any(map(_SETTING_HEADING.fullmatch, others.values()))
-        if len(names) != 1 or len(weights) != 1 or has_settings:
+        has_name = len(names) == 1 and (
+            len(others) == 1 or _PLAIN_NAME_HEADING.fullmatch(others[names[0]])
+        )
+        if not has_name or len(weights) != 1 or has_settings:
             raise NodeError(
                 f"the header {line.strip()[:80]!r} must have one column `name` and one `weight`; "
                 "for zones and other settings, pass a ring file with --ring"
@@ -230,8 +241,18 @@ class _Table(NamedTuple):
         del others[names[0]]
         return cls(delimiter, names[0], weights[0], others)
 
+    def is_row(self, line: str) -> bool:
+        """Return whether a line has content, and is not certainly a comment."""
+        if line.lstrip(" ").startswith("#"):
+            return 0 in self.ignored and self.delimiter in line
+        return _has_content(line)
+
     def node(self, line: str) -> Node:
         """Parse a row."""
+        if line.lstrip(" ").startswith("#"):
+            raise NodeError(
+                f"{line.strip()[:80]!r} may be a comment or a row; remove the line or its #"
+            )
         cells = {at: cell for at, cell in enumerate(_cells(line, self.delimiter)) if cell}
         if cells.keys() - self.ignored.keys() != {self.name, self.weight}:
             raise NodeError(f"{line.strip()[:80]!r} must have a name and a weight, as the header")
