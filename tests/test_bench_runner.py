@@ -246,9 +246,10 @@ def test_a_wide_table_is_wrapped_and_loses_nothing(support: Load) -> None:
     assert "143 ns" in text
 
 
-@pytest.mark.soak
+@pytest.mark.ci
 @compiled
 def test_a_few_cases_are_headlines() -> None:
+    """This imports every suite, and some of them use private names of the package."""
     done = python("bench", "--list")
     assert done.returncode == 0, done.stdout
     suites = [

@@ -23,7 +23,7 @@ CALLS = scaled(5_000, 100)
 KEYS = scaled(1_000_000, 2_000)
 HEALTHY = "the same without a failure"
 
-pytestmark = [pytest.mark.parametrize("size", [10, 100, 1_000]), pytest.mark.headline("100")]
+pytestmark = pytest.mark.parametrize("size", [10, 100, 1_000])
 
 
 def served(size: int, **options: Any) -> HashRing:
@@ -83,6 +83,7 @@ def node_case(size: int, down: Any, how: str) -> Case:
     return case(title, "call", CALLS, 2, loop, healthy_loop(on, keys))
 
 
+@pytest.mark.headline("100")
 def test_node(compare: Compare, size: int) -> None:
     compare(node_case(size, {fleet(2).names[1]}, "a node is down"))
 
@@ -122,6 +123,7 @@ def driver_without(on: HashRing, keys: list[str], down: Exclusion) -> Contestant
     return Contestant(Driver.NAME, loop, len(keys))
 
 
+@pytest.mark.headline("100")
 def test_datacenter(compare: Compare, size: int) -> None:
     down = Exclusion(node for node in fleet(size).nodes if node.dc == "ap")
     on, keys = served(size), user_keys(CALLS)
@@ -137,6 +139,7 @@ def test_datacenter(compare: Compare, size: int) -> None:
     compare(case(title, "call", CALLS, 2, loop, healthy_loop(on, keys), peer))
 
 
+@pytest.mark.headline("100")
 def test_column(compare: Compare, size: int) -> None:
     (on, down), keys = one_name(size), words(KEYS)
     out = np.empty((KEYS, POLICY.total), np.uint32)
@@ -149,6 +152,7 @@ def test_column(compare: Compare, size: int) -> None:
     compare(case(title, "key", KEYS, 1.5, lambda: find(exclude=down), find))
 
 
+@pytest.mark.headline("100")
 def test_group_keys(compare: Compare, size: int) -> None:
     on, down, keys = served(size), {fleet(2).names[1]}, user_keys(CALLS)
     requests = [keys[at : at + 10] for at in range(0, CALLS, 10)]
@@ -163,6 +167,7 @@ def test_group_keys(compare: Compare, size: int) -> None:
     compare(case(title, "call", len(requests), 2, lambda: loop(down), lambda: loop(None)))
 
 
+@pytest.mark.headline("100")
 def test_handoffs(compare: Compare, size: int) -> None:
     on, keys = served(size), user_keys(CALLS)
 

@@ -6,12 +6,10 @@ import numpy as np
 import pytest
 
 from bench.lookups import columns
-from bench.page.contents import REFERENCE
+from bench.paths import reference
 from bench.support import yardstick
 from bench.support.cases import ring, scaled, verify_owners, words
 from bench.support.harness import Case, Compare, Contestant, Faster
-from ringleader._reference.keys import Column
-from ringleader._reference.ring import Table
 
 KEYS = scaled(1_000_000, 2_000)
 REFERENCE_KEYS = 2_000
@@ -22,21 +20,14 @@ REFERENCE_KEYS = 2_000
 def test_array(compare: Compare, size: int) -> None:
     on, keys = ring(scaled(size, 1 + size // 50)), words(KEYS)
     tokens, owners = on.tokens, on.token_owners
-    out, few = np.empty(KEYS, np.uint32), np.empty(REFERENCE_KEYS, np.uint32)
-    table = Table(0, 0, 0, on.nodes, np.bincount(owners), tokens[np.argsort(owners)])
-
-    def by_reference() -> np.ndarray:
-        table.lookup(Column(keys[: len(few)]), few, 0, len(few))
-        return few
-
+    out = np.empty(KEYS, np.uint32)
     verify_owners(on, keys, on.lookup(keys, out))
-    assert np.array_equal(by_reference(), out[: len(few)])
     contestants = [
         Contestant("ringleader", lambda: on.lookup(keys, out), KEYS, "ours"),
         *(peer.enter(tokens, owners, keys) for peer in columns.NUMBA_BUCKETS),
         columns.NUMBA.enter(tokens, owners, keys),
         columns.NUMPY.enter(tokens, owners, keys[: KEYS // 4]),
-        Contestant(REFERENCE, by_reference, len(few), "ours"),
+        reference.looking_up(on, keys[:REFERENCE_KEYS]),
         yardstick.ring_sized(keys, on.point_count),
     ]
     title = f"Look up an array of {KEYS:,} integers, {len(on):,} nodes"

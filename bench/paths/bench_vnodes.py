@@ -14,11 +14,10 @@ import numpy as np
 import pytest
 
 from bench.lookups import rings
-from bench.page.contents import REFERENCE
+from bench.paths import reference
 from bench.support.cases import SEED, VNODES, names, scaled
 from bench.support.harness import Absent, Case, Compare, Contestant, Faster, Kind, Within
 from ringleader import HashRing
-from ringleader._reference.ring import Table
 
 SIZES = 100, 1_000, 10_000, 50_000
 PACKED = "NumPy sort without an index"
@@ -63,17 +62,12 @@ def only_sorting(points: int) -> Contestant:
 
 def slow_ones(nodes: list[str]) -> list[Contestant | Absent]:
     """Return the fastest library, and our reference with a tenth of the nodes."""
-    built, peer = HashRing(nodes[::10]), rings.UhashringXxhash()
-
-    def by_reference() -> np.ndarray:
-        return Table(0, 0, 0, built.nodes, [VNODES] * len(built)).owners()
-
-    assert np.array_equal(by_reference(), built.token_owners)
+    peer = rings.UhashringXxhash()
     return [
         Absent(peer.name, reason)
         if (reason := peer.missing())
         else Contestant(peer.name, lambda: peer.build(nodes).get_node("key"), len(nodes) * VNODES),
-        Contestant(REFERENCE, by_reference, built.point_count, "ours"),
+        reference.building(HashRing(nodes[::10])),
     ]
 
 
