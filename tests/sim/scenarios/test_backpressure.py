@@ -6,7 +6,7 @@ import pytest
 from sim.scenarios.backpressure_mutants import MUTANTS, TABLE, settings
 from support.scale import seeds
 
-from ringleader.sim.runner import run
+from ringleader.sim.runner import Settings, run
 from ringleader.sim.scenarios.backpressure import BackpressureScenario
 
 
@@ -19,6 +19,12 @@ def test_no_write_waits_without_a_reason(faults: str) -> None:
         report = run(settings(seed, faults), scenario=BackpressureScenario)
         assert not report.failure, report.failure.text
         assert seed > 1 or report.coverage["waits for a shard"]
+
+
+@pytest.mark.soak
+def test_large_shards_move_in_time_with_the_defaults_of_the_command_line() -> None:
+    report = run(Settings(1, "wan-3dc"), scenario=BackpressureScenario)
+    assert not report.failure, report.failure.text
 
 
 @pytest.mark.soak

@@ -52,13 +52,21 @@ _MALFORMED: Final = results.refusal(
     ArgumentError, "the request is malformed: use the same release of ringleader as the members"
 )
 _SWITCHED: Final = ReplyError("TRYAGAIN the shard has just stopped replaying commands")
-#: In place of the result of a routed query: it is linearizable now, and the leader must run it.
-READY: Final = object()
 _DIVERGENCE: Final = (
     "its objects differ from those of the majority since the checkpoint at log index {index}: "
     'correct the code, and start this member with refetch="a new label". If all replicas differ, '
     "call accept() on the one whose state is right"
 )
+
+
+class _Ready:
+    def __repr__(self) -> str:
+        """Leave out the address, because the simulator compares this text between processes."""
+        return "READY"
+
+
+#: In place of the result of a routed query: it is linearizable now, and the leader must run it.
+READY: Final = _Ready()
 
 
 class ObjectMachine(ReplicaMachine):

@@ -305,6 +305,8 @@ class BackpressureScenario(RedisScenario):
     def __init__(self, settings: Settings) -> None:
         super().__init__(settings)
         self.operator.shards = SHARDS
+        # These shards hold megabytes. In tiny chunks, a move between continents takes minutes.
+        self.site.sizes = self.site.sizes._replace(snapshot_chunk_bytes=2**18)
         self.clients = Loaders(self.site)
         self.site.make_process = partial(WatchedProcess, self.clients)
 

@@ -107,6 +107,12 @@ def test_the_command_line_repeats_a_run() -> None:
     assert "batches" in result.output
 
 
+@pytest.mark.ci
+def test_the_command_line_finds_the_same_results_in_other_processes() -> None:
+    result = CliRunner().invoke(app, ["simulate", "--machine", "objects", "--seeds", "1"])
+    assert result.exit_code == 0, result.output
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_mutant_is_caught(name: str) -> None:
