@@ -31,7 +31,8 @@ ROUND_TRIPS_S = dict.fromkeys(EU, 0.001) | dict.fromkeys(US, 0.08) | dict.fromke
 class Network:
     """Nine servers, named by their ports.  `states` has those that do not serve.
 
-    A server is "dead", "silent" or "read-only", or it answers probes but "refuses" sessions.
+    A server is "dead", "silent" or "read-only", or it answers probes but "refuses" sessions. One
+    that is "cut off" has not noticed that yet, so it answers probes and nothing else.
     """
 
     mutex = nullcontext()
@@ -62,7 +63,7 @@ class Network:
 
     def fail(self, state, *ports):
         self.states |= dict.fromkeys(ports, state)
-        if self.port in ports and state != "silent":
+        if self.port in ports and state not in ("silent", "cut off"):
             self.session.connection_lost("the connection was closed")
 
     def _reach(self, port, wait_s, result):
@@ -129,6 +130,27 @@ def test_a_session_stays_safe_when_its_datacenter_falls_silent(monkeypatch):
     network.fail("silent", *EU)
     assert network.run(30, lambda: network.session.state != "safe") >= 30
     assert network.port in US
+
+
+@pytest.mark.parametrize("closes", [False, True])
+def test_a_session_does_not_go_back_to_the_server_that_left_it_without_a_reply(monkeypatch, closes):
+    network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"))
+    network.run(5)
+    network.fail("cut off", 1)
+    if closes:  # a node does that if its leader confirms no ping
+        network.run(3)
+        network.session.connection_lost("the connection was closed")
+    assert network.run(30, lambda: network.session.state != "safe") >= 30
+    assert (network.port in US, len(network.dialed)) == (True, 2)
+
+
+@pytest.mark.parametrize("state", ["refuses", "cut off"])
+def test_a_session_returns_to_servers_that_once_did_not_accept_it(monkeypatch, state):
+    network = Network(monkeypatch, dict.fromkeys(EU, state))
+    network.attached()
+    assert network.port in US
+    network.states.clear()
+    assert network.run(600, lambda: network.port in EU) < 121
 
 
 def test_the_death_of_a_node_costs_one_connection(monkeypatch):

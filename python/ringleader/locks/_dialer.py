@@ -8,7 +8,8 @@ because a second one would take the session away from the first.
 - If a connection breaks, the session dials the servers that were as near, without a probe. So the
   death of a node costs the others one connection for each of its sessions. After a silence it
   probes, because the neighbours of a silent server are often silent too.
-- A server that has not accepted the session is chosen again only if no other one serves.
+- A server that has not accepted the session, or has not answered its last ping, is chosen again
+  only if no other one serves. A server that is cut off says for some seconds that it still serves.
 - A session at a distant server probes again from time to time. It moves to a nearer server while
   it has no request in flight, so no write gets an unknown outcome from that.
 """
@@ -88,7 +89,7 @@ class Dialer:
         self._random = random.SystemRandom()  # the program may have seeded the shared generator
         #: The nearest servers that have not been tried yet, with their round trips.
         self._nearest: list[tuple[Server, float]] = []
-        #: The servers that have not accepted the session since it was last accepted.
+        #: The servers that have refused the session or have not replied, since it last worked.
         self._refusing: set[Server] = set()
         #: The attempts and probes that have failed since a connection last worked.
         self._failures = 0
@@ -125,7 +126,8 @@ class Dialer:
         heard_s = session.safe_until - session.timeout_s * SAFE
         if heard_s >= began_s:
             self._refusing.clear()
-        else:
+        was_ping_due = session.now() > heard_s + session.timeout_s * PING
+        if was_ping_due or heard_s < began_s:
             self._refusing.add(server)
         return heard_s > began_s + session.timeout_s * PING
 
@@ -140,6 +142,7 @@ class Dialer:
             yield from _wait(_RETURN_S * self._random.uniform(1, 2), has_ended)
             if has_ended():
                 return
+            self._refusing.clear()
             nearest = dict((yield from self._find_nearest(has_ended)))
             if server in nearest:
                 round_trip_s = nearest[server]
