@@ -144,6 +144,19 @@ def test_a_session_does_not_go_back_to_the_server_that_left_it_without_a_reply(m
     assert (network.port in US, len(network.dialed)) == (True, 2)
 
 
+@pytest.mark.parametrize("pings_first", [False, True])
+def test_a_pause_of_the_client_does_not_count_against_its_server(monkeypatch, pings_first):
+    network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"))
+    network.run(6)
+    network.now_s += 2
+    if pings_first:
+        network.session.tick()
+        network.events.clear()  # the reply is lost with the connection
+    network.session.connection_lost("the connection was reset")
+    network.attached()
+    assert network.port == 1
+
+
 @pytest.mark.parametrize("state", ["refuses", "cut off"])
 def test_a_session_returns_to_servers_that_once_did_not_accept_it(monkeypatch, state):
     network = Network(monkeypatch, dict.fromkeys(EU, state))

@@ -126,8 +126,7 @@ class Dialer:
         heard_s = session.safe_until - session.timeout_s * SAFE
         if heard_s >= began_s:
             self._refusing.clear()
-        was_ping_due = session.now() > heard_s + session.timeout_s * PING
-        if was_ping_due or heard_s < began_s:
+        if session.was_unanswered or heard_s < began_s:
             self._refusing.add(server)
         return heard_s > began_s + session.timeout_s * PING
 

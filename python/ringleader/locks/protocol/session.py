@@ -141,6 +141,7 @@ class Session:
     next_pong    set when the next ping is answered.
     failure      why the last connection failed: a `TimeoutError` if its server was silent.
     trouble      the same with the name of the server, for messages.
+    was_unanswered  the last connection ended while the answer to a ping was late.
     """
 
     def __init__(self, options: Options, transport: Transport, now: Callable[[], float]) -> None:
@@ -158,6 +159,7 @@ class Session:
         self.next_pong = Signal()
         self.failure: object = None
         self.trouble = "no reply"
+        self.was_unanswered = False
         #: Whether there is a connection, and whether its server has accepted the session.
         self.is_connected = self.is_attached = False
         self._server = ""
@@ -386,6 +388,8 @@ class Session:
 
     def connection_lost(self, why: object) -> None:
         if self.is_connected:
+            is_late = self.now() >= self._asked_s + ANSWER_S_MIN
+            self.was_unanswered = self._answer_by < math.inf and is_late
             self.connection_failed(self._server, why)
             self._disconnect()
             self.transport.abort()
