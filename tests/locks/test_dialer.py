@@ -166,6 +166,22 @@ def test_a_session_returns_to_servers_that_once_did_not_accept_it(monkeypatch, s
     assert network.run(600, lambda: network.port in EU) < 121
 
 
+@pytest.mark.parametrize("state", ["refuses", "cut off"])
+def test_failed_returns_keep_a_session_safe_and_become_rare(monkeypatch, state):
+    network = Network(monkeypatch, dict.fromkeys(EU, "dead"))
+    network.attached()
+    network.fail(state, *EU)
+    assert network.run(1800, lambda: network.session.state != "safe") >= 1800
+    assert 3 <= sum(port in EU for port in network.dialed) <= 6
+    network.states.clear()
+    assert network.run(3600, lambda: network.port in EU) < 961
+    network.run(5)
+    network.fail("dead", *EU)
+    network.attached()
+    network.states.clear()
+    assert network.run(3600, lambda: network.port in EU) < 121
+
+
 def test_the_death_of_a_node_costs_one_connection(monkeypatch):
     network = Network(monkeypatch)
     network.run(5)

@@ -11,7 +11,8 @@ because a second one would take the session away from the first.
 - A server that has not accepted the session, or has not answered its last ping, is chosen again
   only if no other one serves. A server that is cut off says for some seconds that it still serves.
 - A session at a distant server probes again from time to time. It moves to a nearer server while
-  it has no request in flight, so no write gets an unknown outcome from that.
+  it has no request in flight, so no write gets an unknown outcome from that. If that server does
+  not accept it, it goes back without trying the server's neighbours, and waits longer next time.
 """
 
 from __future__ import annotations
@@ -32,8 +33,9 @@ PROBE, PROBE_REPLY_BYTES_MAX = b"srvr", 4096
 _NEAR_SHARE, _NEAR_S = 0.25, 0.005
 #: For how long further answers are awaited after the first, besides that share of its time.
 _OTHERS_S = 0.02
-#: A session at a distant server probes again after once to twice this time.
-_RETURN_S = 60.0
+#: A session at a distant server probes again after once to twice this time, which doubles with
+#: each failed return.
+_RETURN_S, _RETURN_S_MAX = 60.0, 480.0
 #: The pause before a probe grows by so much with each failure.
 _PAUSE_S = 0.02
 #: How long a lookup may take before the addresses that are known are used.
@@ -89,8 +91,11 @@ class Dialer:
         self._random = random.SystemRandom()  # the program may have seeded the shared generator
         #: The nearest servers that have not been tried yet, with their round trips.
         self._nearest: list[tuple[Server, float]] = []
-        #: The servers that have refused the session or have not replied, since it last worked.
-        self._refusing: set[Server] = set()
+        #: The servers that are chosen only if no other one serves, until one accepts the session.
+        self._suspect: set[Server] = set()
+        #: Whether the session has just left its server for a nearer one.
+        self._is_returning = False
+        self._return_s = _RETURN_S
         #: The attempts and probes that have failed since a connection last worked.
         self._failures = 0
         self._waits = self._run()
@@ -116,6 +121,8 @@ class Dialer:
     def _use(self, server: Server, round_trip_s: float) -> _Waits[bool]:
         """Use a server until the connection ends, and return whether it has answered a ping."""
         session, began_s = self._session, self._session.now()
+        is_return, self._is_returning = self._is_returning, False
+        neighbours = {each for each, _ in self._nearest}
         connecting = self._network.connect(server, self._wait_s)
         yield from _wait(math.inf, connecting.done)
         if error := _error_of(connecting):
@@ -124,10 +131,17 @@ class Dialer:
         if isinstance(session.failure, TimeoutError):
             self._nearest.clear()
         heard_s = session.safe_until - session.timeout_s * SAFE
-        if heard_s >= began_s:
-            self._refusing.clear()
-        if session.was_unanswered or heard_s < began_s:
-            self._refusing.add(server)
+        was_accepted = heard_s >= began_s
+        if was_accepted:
+            self._suspect.clear()
+        if session.was_unanswered or not was_accepted:
+            self._suspect.add(server)
+        if is_return and was_accepted:
+            self._return_s = _RETURN_S
+        elif is_return:
+            self._return_s = min(2 * self._return_s, _RETURN_S_MAX)
+            self._suspect |= neighbours
+            self._nearest.clear()
         return heard_s > began_s + session.timeout_s * PING
 
     def _stay(self, server: Server, round_trip_s: float) -> _Waits[None]:
@@ -138,17 +152,17 @@ class Dialer:
             return not session.is_connected
 
         while not _is_as_near(round_trip_s, 0.0):
-            yield from _wait(_RETURN_S * self._random.uniform(1, 2), has_ended)
+            yield from _wait(self._return_s * self._random.uniform(1, 2), has_ended)
             if has_ended():
                 return
-            self._refusing.clear()
+            self._suspect.clear()
             nearest = dict((yield from self._find_nearest(has_ended)))
             if server in nearest:
                 round_trip_s = nearest[server]
             elif nearest and not _is_as_near(round_trip_s, min(nearest.values())):
                 yield from _wait(_RETURN_S, lambda: has_ended() or session.is_idle)
                 if session.is_idle:
-                    self._nearest = [*nearest.items()]
+                    self._nearest, self._is_returning = [*nearest.items()], True
                     session.connection_lost("a nearer server serves")
         yield from _wait(math.inf, has_ended)
 
@@ -160,9 +174,9 @@ class Dialer:
         if len(servers) == 1:
             return [(servers[0], math.inf)]
         serving = yield from self._probe(servers, gives_up)
-        chosen = [each for each in serving.items() if each[0] not in self._refusing]
+        chosen = [each for each in serving.items() if each[0] not in self._suspect]
         if not chosen:
-            self._refusing.clear()
+            self._suspect.clear()
             chosen = [*serving.items()]
         least_s = min((round_trip_s for _, round_trip_s in chosen), default=0.0)
         self._random.shuffle(chosen)
@@ -206,7 +220,7 @@ class Dialer:
                     troubles[server] = "the server takes no sessions now"
                 else:
                     troubles[server] = "the connection was closed"
-                if server in serving and server not in self._refusing:
+                if server in serving and server not in self._suspect:
                     until_s = min(until_s, now_s + (now_s - began_s) * _NEAR_SHARE + _OTHERS_S)
                 else:  # the server may soon be of use, so silent ones do not get all their time
                     until_s = min(until_s, now_s + wait_s / 2)
