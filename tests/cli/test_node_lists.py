@@ -226,6 +226,14 @@ def test_tables_as_spreadsheets_save_them(text: str, noted: str) -> None:
     assert "".join(notes) == noted
 
 
+@pytest.mark.parametrize(
+    ("header", "ending"), [("host,weight,note", "one `weight`"), ("name,weight,zone", "--ring")]
+)
+def test_only_a_header_with_settings_is_sent_to_a_ring_file(header: str, ending: str) -> None:
+    with pytest.raises(NodeError, match=f"{ending}$"):
+        parse_nodes(f"{header}\na,1,x\n", is_file=True)
+
+
 def test_a_title_is_named_and_a_total_gets_a_note(run: Run) -> None:
     with pytest.raises(NodeError, match=r"'Our fleet' looks like a title, .* header is line 3"):
         parse_nodes("Our fleet,\n\nname,weight\na,1\n", is_file=True)

@@ -234,9 +234,10 @@ class _Table(NamedTuple):
             len(others) == 1 or _PLAIN_NAME_HEADING.fullmatch(others[names[0]])
         )
         if not has_name or len(weights) != 1 or has_settings:
+            hint = "; for zones and other settings, pass a ring file with --ring"
             raise NodeError(
-                f"the header {line.strip()[:80]!r} must have one column `name` and one `weight`; "
-                "for zones and other settings, pass a ring file with --ring"
+                f"the header {line.strip()[:80]!r} must have one column `name` and one `weight`"
+                + (hint if has_settings else "")
             )
         del others[names[0]]
         return cls(delimiter, names[0], weights[0], others)
