@@ -130,6 +130,7 @@ class SimDisk:
         self._held: list[_Sync] = []
         self.flipped: list[tuple[str, int]] = []
         self.syncs = 0
+        self.failed_syncs = 0
         self.appended_bytes = 0
         self._random = random
         self._table = sync.table()
@@ -295,6 +296,7 @@ class SimDisk:
         file = request.file
         if faults.sync_error_rate and self._random.random() < faults.sync_error_rate:
             error = StorageError("I/O error during a sync")
+            self.failed_syncs += 1
             if file is not None:
                 file.lost = True
                 file.rewritten = file.durable

@@ -81,7 +81,7 @@ class Connection(asyncio.Protocol, Generic[C]):
         calls: the calls that were sent, in order.
     """
 
-    #: The errors that a fault may cause. Any other error is a bug.
+    #: The errors that any fault may cause.
     errors: tuple[str, ...] = ("UNCERTAIN", "CLUSTERDOWN", "TRYAGAIN")
 
     def __init__(self, node: Computer, database: int) -> None:
@@ -165,10 +165,16 @@ class Connection(asyncio.Protocol, Generic[C]):
         checker.note(call)
         if type(reply) is ReplyError:
             checker.coverage[f"replies -{reply.text.split()[0]}"] += 1
-            if not reply.text.startswith(self.errors):
+            if not (reply.text.startswith(self.errors) or self._names_a_failed_disk(reply)):
                 checker.violate(7, f"{call} fails")
             if call.is_unknown:
                 self.given_up(call)
+
+    def _names_a_failed_disk(self, error: ReplyError) -> bool:
+        """Return whether a write was refused because its majority needs a disk that has failed."""
+        words = error.text.replace(".", " ").split()
+        nodes = self.node.site.nodes.values()
+        return words[0] == "OOM" and any(it.disk.failed_syncs and it.id in words for it in nodes)
 
     def given_up(self, call: C) -> None:
         """Note that the node has given up a call whose outcome it does not know."""
