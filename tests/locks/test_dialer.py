@@ -166,20 +166,49 @@ def test_a_session_returns_to_servers_that_once_did_not_accept_it(monkeypatch, s
     assert network.run(600, lambda: network.port in EU) < 121
 
 
-@pytest.mark.parametrize("state", ["refuses", "cut off"])
-def test_failed_returns_keep_a_session_safe_and_become_rare(monkeypatch, state):
-    network = Network(monkeypatch, dict.fromkeys(EU, "dead"))
+def after_failed_returns(monkeypatch, state):
+    """The session has stayed safe in AP for half an hour, while all nearer servers were so."""
+    network = Network(monkeypatch, dict.fromkeys([*EU, *US], "dead"))
     network.attached()
-    network.fail(state, *EU)
+    network.fail(state, *EU, *US)
     assert network.run(1800, lambda: network.session.state != "safe") >= 1800
-    assert 3 <= sum(port in EU for port in network.dialed) <= 6
+    network.run(10, lambda: network.session.is_attached)
+    return network
+
+
+@pytest.mark.parametrize("state", ["refuses", "cut off"])
+def test_failed_returns_end_at_the_old_server_and_become_rare(monkeypatch, state):
+    network = after_failed_returns(monkeypatch, state)
+    assert {*network.dialed} - {*EU} == {network.port}
+    assert 3 <= network.dialed.count(network.port) - 1 <= 5
+
+
+def test_a_return_resets_the_wait_for_the_next(monkeypatch):
+    network = after_failed_returns(monkeypatch, "cut off")
+    network.states = dict.fromkeys(EU, "dead")
+    assert network.run(3600, lambda: network.port in US) < 961
     network.states.clear()
-    assert network.run(3600, lambda: network.port in EU) < 961
-    network.run(5)
-    network.fail("dead", *EU)
-    network.attached()
+    assert network.run(3600, lambda: network.port in EU) < 122
+
+
+def test_a_reconnect_to_a_near_server_resets_the_wait_for_a_return(monkeypatch):
+    network = after_failed_returns(monkeypatch, "cut off")
     network.states.clear()
+    for dead in (AP, EU):
+        network.fail("dead", *dead)
+        network.run(10)
+        network.states.clear()
+    assert network.port in US
     assert network.run(3600, lambda: network.port in EU) < 121
+
+
+def test_a_return_goes_on_to_the_neighbours_of_a_server_that_refuses(monkeypatch):
+    for _ in range(10):
+        network = Network(monkeypatch, dict.fromkeys(EU, "dead"))
+        network.attached()
+        network.states = dict.fromkeys([1, 2], "refuses")
+        network.run(121)
+        assert network.port == 3
 
 
 def test_the_death_of_a_node_costs_one_connection(monkeypatch):

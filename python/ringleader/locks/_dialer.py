@@ -11,8 +11,8 @@ because a second one would take the session away from the first.
 - A server that has not accepted the session, or has not answered its last ping, is chosen again
   only if no other one serves. A server that is cut off says for some seconds that it still serves.
 - A session at a distant server probes again from time to time. It moves to a nearer server while
-  it has no request in flight, so no write gets an unknown outcome from that. If that server does
-  not accept it, it goes back without trying the server's neighbours, and waits longer next time.
+  it has no request in flight, so no write gets an unknown outcome from that. If one of those
+  servers is silent, or all refuse the session, it goes back and waits longer next time.
 """
 
 from __future__ import annotations
@@ -93,8 +93,8 @@ class Dialer:
         self._nearest: list[tuple[Server, float]] = []
         #: The servers that are chosen only if no other one serves, until one accepts the session.
         self._suspect: set[Server] = set()
-        #: Whether the session has just left its server for a nearer one.
-        self._is_returning = False
+        #: The server that the session has left, while no nearer one has accepted it yet.
+        self._left: tuple[Server, float] | None = None
         self._return_s = _RETURN_S
         #: The attempts and probes that have failed since a connection last worked.
         self._failures = 0
@@ -111,6 +111,9 @@ class Dialer:
 
     def _run(self) -> _Waits[None]:
         while True:
+            if self._left and not self._nearest:
+                self._nearest, self._left = [self._left], None
+                self._return_s = min(2 * self._return_s, _RETURN_S_MAX)
             if not self._nearest:
                 pause_s = min(_PAUSE_S * self._failures, self._session.timeout_s * PING)
                 yield from _wait(pause_s)
@@ -121,12 +124,13 @@ class Dialer:
     def _use(self, server: Server, round_trip_s: float) -> _Waits[bool]:
         """Use a server until the connection ends, and return whether it has answered a ping."""
         session, began_s = self._session, self._session.now()
-        is_return, self._is_returning = self._is_returning, False
-        neighbours = {each for each, _ in self._nearest}
         connecting = self._network.connect(server, self._wait_s)
         yield from _wait(math.inf, connecting.done)
         if error := _error_of(connecting):
             session.connection_failed(str(server), error)
+        yield from _wait(math.inf, lambda: session.is_attached or not session.is_connected)
+        if session.is_attached and (self._left or _is_as_near(round_trip_s, 0.0)):
+            self._left, self._return_s = None, _RETURN_S
         yield from self._stay(server, round_trip_s)
         if isinstance(session.failure, TimeoutError):
             self._nearest.clear()
@@ -136,12 +140,6 @@ class Dialer:
             self._suspect.clear()
         if session.was_unanswered or not was_accepted:
             self._suspect.add(server)
-        if is_return and was_accepted:
-            self._return_s = _RETURN_S
-        elif is_return:
-            self._return_s = min(2 * self._return_s, _RETURN_S_MAX)
-            self._suspect |= neighbours
-            self._nearest.clear()
         return heard_s > began_s + session.timeout_s * PING
 
     def _stay(self, server: Server, round_trip_s: float) -> _Waits[None]:
@@ -162,7 +160,7 @@ class Dialer:
             elif nearest and not _is_as_near(round_trip_s, min(nearest.values())):
                 yield from _wait(_RETURN_S, lambda: has_ended() or session.is_idle)
                 if session.is_idle:
-                    self._nearest, self._is_returning = [*nearest.items()], True
+                    self._nearest, self._left = [*nearest.items()], (server, round_trip_s)
                     session.connection_lost("a nearer server serves")
         yield from _wait(math.inf, has_ended)
 
