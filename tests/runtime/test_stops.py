@@ -1,4 +1,4 @@
-"""A stop leaves no TLS connection open, in whichever iteration of the event loop it comes."""
+"""A stop leaves no connection open, in whichever iteration of the event loop it comes."""
 
 from __future__ import annotations
 
@@ -117,3 +117,20 @@ def test_a_node_without_a_cluster_leaves_no_connection(
 
     # The stop comes ever later, until the handshake has ended before it.
     assert any(run(stop_after(count)) for count in range(1, 1000))
+
+
+@pytest.mark.parametrize("count", range(6))
+def test_a_node_without_a_cluster_leaves_no_plain_connection(
+    run: Callable[[Any], Any], count: int
+) -> None:
+    async def test() -> None:
+        server, (port,) = RpcServer("purpose", Mock(), SYSTEM), free_ports(1)
+        await server.start(HOST, port, None)
+        with socket.create_connection((HOST, port), timeout=1) as sock:
+            await iterations(count)
+            await server.stop()
+            await iterations(3)
+            with contextlib.suppress(ConnectionResetError):
+                assert sock.recv(1) == b""
+
+    run(test())

@@ -32,13 +32,13 @@ class RpcServer:
         self.open: dict[_Connection, None] = {}
         #: When a node last began the handshake of peers.
         self.dialled_s = -math.inf
-        self.listener: asyncio.Server | Listener | None = None
+        self.listener: Listener | None = None
 
     async def start(self, host: str, port: int, context: ssl.SSLContext | None) -> None:
         """Start to listen. Raises OSError if the port is not available."""
         accept, most = partial(_Connection, self), PEER_UNAUTHENTICATED_MAX
-        if context is None:
-            self.listener = await self.host.listen(accept, host, port)
+        if context is None:  # asyncio's own server leaks a connection that arrives as it closes
+            self.listener = await self.host.listen_for_clients(accept, host, port)
         else:
             self.listener = Listener(
                 accept, context, seconds=PEER_HANDSHAKE_SECONDS, admits=lambda count: count < most
@@ -52,7 +52,7 @@ class RpcServer:
             listener.close()
         for connection in list(self.open):
             connection.transport.abort()
-        if isinstance(listener, Listener):
+        if listener is not None:
             await listener.wait_closed()
 
     def was_dialled_within(self, seconds: float) -> bool:
