@@ -413,6 +413,19 @@ def test_only_the_timers_and_the_cores_setters_assign_deadlines_and_slack() -> N
         assert found == ["timers.deadline = ", "timers.heard = "] * is_core, path
 
 
+@pytest.mark.parametrize(
+    ("pattern", "expected"),
+    [
+        (r"register_at_fork|register_after_fork|post_fork_hook|pthread_atfork", "after_fork.py"),
+        (r"(?<!socket)\.create_server\(|start_server\(|\bListener\(", "host.py"),
+    ],
+)
+def test_fork_hooks_and_listeners_have_one_mechanism(pattern: str, expected: str) -> None:
+    """uWSGI skips other hooks, and asyncio's server leaks a connection that arrives as it ends."""
+    sources = [*PACKAGE.rglob("*.py"), *(ROOT / "pyx").glob("*.pyx"), *(ROOT / "csrc").iterdir()]
+    assert [it.name for it in sources if re.search(pattern, it.read_text("utf-8"))] == [expected]
+
+
 @pytest.mark.parametrize("path", sorted((ROOT / "csrc").iterdir()), ids=lambda path: path.name)
 def test_c_knows_nothing_of_python(path: Path) -> None:
     assert not C_MAY_KNOW_PYTHON.search(path.read_text("utf-8"))

@@ -7,12 +7,12 @@ every `Lock`, and the child starts with whole objects and new locks.
 
 from __future__ import annotations
 
-import os
 import time
 from _thread import RLock, allocate_lock  # `threading` and `weakref` are slow to import
 from _weakref import ref
 
 from ringleader import limits
+from ringleader._internal.after_fork import call_around_fork
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
@@ -93,8 +93,7 @@ def _in_child() -> None:
         lock._renew()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)
+call_around_fork(_before_fork, _in_parent, _in_child)
 
 if TYPE_CHECKING:
     from functools import cached_property

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import socket
 import threading
@@ -167,7 +168,7 @@ def test_all_addresses_are_those_of_both_families() -> None:
                 seen.append(transport.get_extra_info("peername")[0])
                 transport.close()
 
-        async with await SYSTEM.listen(Caller, "::", port):
+        with contextlib.closing(await SYSTEM.listen(Caller, "::", port)):
             for host in (HOST, "::1"):
                 reader, writer = await SYSTEM.open_connection((host, port))
                 await reader.read()

@@ -18,6 +18,7 @@ from ringleader.replicated import new_secret
 from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.host import SYSTEM
+from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.net import resolver, tls
 from ringleader.runtime.peers.rpc_server import RpcServer
 from ringleader.runtime.peers.secret_files import tls_in, write_certificates
@@ -120,12 +121,16 @@ def test_a_node_without_a_cluster_leaves_no_connection(
 
 
 @pytest.mark.parametrize("count", range(6))
-def test_a_node_without_a_cluster_leaves_no_plain_connection(
-    run: Callable[[Any], Any], count: int
+@pytest.mark.parametrize("is_http", [False, True])
+def test_a_port_leaves_no_plain_connection(
+    run: Callable[[Any], Any], count: int, is_http: bool
 ) -> None:
     async def test() -> None:
-        server, (port,) = RpcServer("purpose", Mock(), SYSTEM), free_ports(1)
-        await server.start(HOST, port, None)
+        (port,) = free_ports(1)
+        if is_http:
+            await (server := HealthServer(Mock())).start(HOST, port)
+        else:
+            await (server := RpcServer("purpose", Mock(), SYSTEM)).start(HOST, port, None)
         with socket.create_connection((HOST, port), timeout=1) as sock:
             await iterations(count)
             await server.stop()

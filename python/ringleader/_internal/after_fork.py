@@ -1,14 +1,20 @@
-"""Callbacks for the child of a fork, also of uWSGI's, which bypasses Python's hooks."""
+"""Callbacks for a fork, also for uWSGI's, which bypasses Python's hooks.
+
+All fork hooks of the package are registered here. `import ringleader` imports this module, so it
+imports nothing slow.
+"""
 
 from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
-from contextlib import suppress
-from importlib import import_module
+
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 _callbacks: list[Callable[[], object]] = []
+_uwsgi_hook: Callable[[], None] | None = None
 
 
 def call_in_child(callback: Callable[[], object]) -> None:
@@ -23,18 +29,35 @@ def call_in_child(callback: Callable[[], object]) -> None:
 
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=call_once)
-    if not _callbacks and hasattr(sys.modules.get("uwsgi"), "masterpid"):
-        _hook_into_uwsgi()
     _callbacks.append(call_once)
+    if hasattr(sys.modules.get("uwsgi"), "masterpid"):
+        _hook_into_uwsgi()
+
+
+def call_around_fork(
+    before: Callable[[], object], in_parent: Callable[[], object], in_child: Callable[[], object]
+) -> None:
+    """Call `before` ahead of each fork and of those that were given earlier, and the others after.
+
+    uWSGI calls only `in_child`, which therefore must not rely on `before`.
+    """
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=before, after_in_parent=in_parent)
+    call_in_child(in_child)
 
 
 def _hook_into_uwsgi() -> None:
-    """Set uWSGI's only hook, and keep what the application has put there."""
+    """Set uWSGI's only hook, unless it is still ours, and keep what the application has set."""
+    global _uwsgi_hook
+    from contextlib import suppress
+
     attributes = vars(sys.modules["uwsgi"])
+    if _uwsgi_hook and attributes.get("post_fork_hook") is _uwsgi_hook:
+        return
     before = dict(attributes)
     # Its first import replaces the hook, so that must not come later. It fails without a master.
     with suppress(Exception):
-        import_module("uwsgidecorators")
+        __import__("uwsgidecorators")
     hooks = dict.fromkeys([before.get("post_fork_hook"), attributes.get("post_fork_hook")])
 
     def call_all() -> None:
@@ -42,4 +65,5 @@ def _hook_into_uwsgi() -> None:
         for hook in [*_callbacks, *filter(None, hooks)]:
             hook()
 
+    _uwsgi_hook = call_all
     attributes.update(before, post_fork_hook=call_all)

@@ -8,36 +8,31 @@ Connections are left alone, because they keep no port from being bound.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
-from typing import Any, Protocol, TypeVar
-from weakref import WeakKeyDictionary
+from typing import Protocol, TypeVar
+from weakref import WeakSet
 
-_Owner = TypeVar("_Owner")
+from ringleader._internal.after_fork import call_in_child
 
 
 class _File(Protocol):
     def fileno(self) -> int: ...
 
 
-_owners: WeakKeyDictionary[Any, Callable[[Any], Iterable[_File]]] = WeakKeyDictionary()
+_F = TypeVar("_F", bound=_File)
+_files: WeakSet[_File] = WeakSet()
 
 
-def keep_from_children(
-    owner: _Owner, files: Callable[[Any], Iterable[_File]] = lambda it: [it]
-) -> _Owner:
-    """Let no forked child keep the files of `owner` open, and return `owner`.
-
-    `files(owner)` gives those files in the child. A closed one must have the descriptor -1.
-    """
-    _owners[owner] = files
-    return owner
+def keep_from_children(file: _F) -> _F:
+    """Let no forked child keep a file open, and return it. Once closed, its descriptor is -1."""
+    _files.add(file)
+    return file
 
 
 def _in_child() -> None:
     """Put the null device in place of each file. Closing the file would let its owner later close
     another one that has got its number."""
-    held = [file.fileno() for owner, files in _owners.items() for file in files(owner)]
-    _owners.clear()
+    held = [file.fileno() for file in _files]
+    _files.clear()
     for fd in held:
         if fd >= 0:
             os.close(fd)  # first, so that there is a free descriptor
@@ -46,5 +41,4 @@ def _in_child() -> None:
                 os.close(null)
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_in_child)
+call_in_child(_in_child)

@@ -6,11 +6,11 @@ for it forever. So a fork waits for the imports of `import_module`, and holds ba
 
 from __future__ import annotations
 
-import os
 import sys
 import time
 from _thread import RLock, get_ident  # `threading` is slow to import
 
+from ringleader._internal.after_fork import call_around_fork
 from ringleader.errors import MissingExtra
 
 TYPE_CHECKING = False  # importing `typing` would take longer than all of `import ringleader`
@@ -61,10 +61,7 @@ def _in_child() -> None:
 
 # This runs after the hook of `forks`, which is registered later. So a change of a locator, for
 # which that hook waits, can still import what it needs.
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(
-        before=_before_fork, after_in_parent=lambda: _gate.release(), after_in_child=_in_child
-    )
+call_around_fork(_before_fork, lambda: _gate.release(), _in_child)
 
 
 class LazyModule:

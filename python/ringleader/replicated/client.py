@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import os
 import weakref
 from collections.abc import Sequence
 from typing import Any, Generic, Self, TypeVar, cast, overload
 
+from ringleader._internal.after_fork import call_in_child
 from ringleader.errors import SettingError
 from ringleader.limits import OBJECT_CLIENT_CLOSE_S
 from ringleader.replicated import listing
@@ -201,5 +201,4 @@ def _close_all() -> None:
         dispatcher.shut_down(OBJECT_CLIENT_CLOSE_S)
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+call_in_child(_after_fork)

@@ -20,6 +20,7 @@ from typing import Any, Generic, Self, TypeVar, overload
 
 import msgspec
 
+from ringleader._internal.after_fork import call_in_child
 from ringleader.errors import MisuseError, SettingError, SettingTypeError, Unavailable
 from ringleader.limits import (
     OBJECT_BACKUP_TIMEOUT_S,
@@ -614,5 +615,4 @@ def _after_fork() -> None:
         member._on_fork()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+call_in_child(_after_fork)

@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
 from ringleader._internal.cgroup import machine_memory_bytes, read_limits
-from ringleader._internal.inheritance import keep_from_children
 from ringleader.consensus.driver import Driver
 from ringleader.limits import (
     CLIENT_BACKLOG_MAX,
@@ -137,20 +136,20 @@ class Host:
         return await sockets.listen_addresses(host)
 
     async def listen(
-        self, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int, backlog: int = 100
-    ) -> asyncio.Server:
-        """Accept connections on a port at all addresses of a host. Raise OSError if that fails."""
-        addresses = await self.listen_addresses(host)
-        loop = asyncio.get_running_loop()
-        server = await loop.create_server(factory, addresses, port, backlog=backlog)
-        return keep_from_children(server, lambda it: it.sockets)
-
-    async def listen_for_clients(
-        self, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int, **options: Any
+        self,
+        factory: Callable[[], asyncio.BaseProtocol],
+        host: str,
+        port: int,
+        backlog: int = CLIENT_BACKLOG_MAX,
+        **options: Any,
     ) -> Listener:
-        """Listen on a port to which many may connect at once, with the options of `Listener`."""
+        """Accept connections on a port at all addresses of a host, with the options of `Listener`.
+
+        Raises:
+            OSError: an address is not available.
+        """
         listener = Listener(factory, **options)
-        await listener.listen(host, port, CLIENT_BACKLOG_MAX)
+        await listener.listen(host, port, backlog)
         return listener
 
     async def connect(

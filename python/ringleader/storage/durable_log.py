@@ -27,6 +27,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, Self, SupportsIndex, TypeVar
 
+from ringleader._internal.after_fork import call_in_child
 from ringleader.consensus.log import ENTRY_BYTES, Block, Entries, Log, Payloads, Ragged
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.ready import BytesSource, HardState, Ready, Snapshot, SnapshotChunk
@@ -603,5 +604,4 @@ def _in_child() -> None:
         log._forked()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_in_child)
+call_in_child(_in_child)

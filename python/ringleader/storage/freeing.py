@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 from ringleader._internal import descriptors
+from ringleader._internal.after_fork import call_in_child
 from ringleader.limits import FILE_LARGE_BYTES
 
 _one_at_a_time = _thread.allocate_lock()
@@ -23,8 +24,7 @@ def _renew_lock() -> None:
     _one_at_a_time = _thread.allocate_lock()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_renew_lock)
+call_in_child(_renew_lock)
 
 
 def unlink(path: Path) -> None:

@@ -124,7 +124,8 @@ def test_a_node_is_followed_to_the_new_address_of_its_dns_name(run: Any, monkeyp
             look_up = socket.getaddrinfo
 
             def resolved(host: str, port: int, *more: Any) -> Any:
-                return look_up(*made.addresses[host], *more)
+                address, real_port = made.addresses[host]
+                return look_up(address, real_port if port else 0, *more)
 
             monkeypatch.setattr(socket, "getaddrinfo", resolved)
             nodes = tuple(replace(node, host=node.name) for node in made.config().nodes)

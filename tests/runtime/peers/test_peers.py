@@ -243,10 +243,7 @@ class Cluster:
             **settings,
         )
         sock = self.sockets[name].dup()  # the port stays reserved while the node is stopped
-        with (
-            patch.object(made.host, "listen", lambda f, *_: made.loop.create_server(f, sock=sock)),
-            patch.object(acceptor, "listening_sockets", return_value=[sock]),
-        ):
+        with patch.object(acceptor, "listening_sockets", return_value=[sock]):
             await made.start()
         self.nodes[name] = made
         return made

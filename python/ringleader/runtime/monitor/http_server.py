@@ -35,6 +35,7 @@ from ringleader.runtime.monitor.http_request import (
     RequestReader,
 )
 from ringleader.runtime.monitor.verdict import Severity
+from ringleader.runtime.net.listener import Listener
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
@@ -86,7 +87,7 @@ class HealthServer:
         self._layout = layout
         self._status = status
         self._metrics = metrics
-        self._server: asyncio.Server | None = None
+        self._server: Listener | None = None
         #: Open connections, oldest first.
         self._open: dict[_Connection, None] = {}
         self._now: LocalNodeStatus | None = None
@@ -97,15 +98,18 @@ class HealthServer:
         Raises:
             OSError: the address cannot be listened on.
         """
-        self._server = await self._host.listen(lambda: _Connection(self), host, port)
+        # One connection is accepted in each turn, so those of a burst do not displace each other.
+        self._server = await self._host.listen(
+            lambda: _Connection(self), host, port, wants_more=lambda: False
+        )
 
     async def stop(self) -> None:
         """Stop listening, and close all open connections."""
         if self._server is not None:
             self._server.close()
+            await self._server.wait_closed()
             for connection in list(self._open):
                 connection.abort()
-            await self._server.wait_closed()
 
     def _looked_up(self) -> LocalNodeStatus:
         """Return the node's status. Requests in the same iteration of the event loop share it."""

@@ -261,7 +261,7 @@ class Listener:
             self._drop(sock)
 
     async def wait_closed(self) -> None:
-        """Wait until the TLS handshakes that `close` cancelled have ended."""
+        """After `close`, wait until each accepted connection is closed or has its protocol."""
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
 

@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from concurrent.futures import Future
 from typing import Any, TypeAlias
 
+from ringleader._internal.after_fork import call_in_child
 from ringleader.limits import CONNECT_NEXT_ADDRESS_SECONDS
 from ringleader.runtime.config.names import is_name
 
@@ -26,8 +27,7 @@ Endpoint: TypeAlias = tuple[socket.AddressFamily, Any]
 
 #: The lookups in progress, by host and port.
 _lookups: dict[tuple[str, int], Future[list[Endpoint]]] = {}
-if hasattr(os, "register_at_fork"):  # Windows lacks it, and commands import this module there too.
-    os.register_at_fork(after_in_child=_lookups.clear)  # their threads do not exist in the child
+call_in_child(_lookups.clear)  # their threads do not exist in the child
 
 
 def look_up(host: str, port: int) -> list[Endpoint]:

@@ -146,7 +146,7 @@ class Dialer:
         self._add_peers(config.nodes)
         self.links: dict[Link[Peer], None] = {}
         self.unidentified: dict[Link[Peer], None] = {}
-        self._server: asyncio.AbstractServer | Listener | None = None
+        self._server: Listener | None = None
         self._dialling: dict[Peer, asyncio.Task[None]] = {}
         self.is_stopping = False
         self._random = random.Random(host.random_bits(64))
@@ -162,19 +162,16 @@ class Dialer:
         Raises:
             OSError: the address cannot be listened on.
         """
-        accept = partial(Link, self, self.codec, None)
-        host, port = self.own.listen, self.own.listen_port("peer_port")
-        if self._server_ssl is not None:
-            self._server = listener = Listener(
-                accept,
-                self._server_ssl,
-                seconds=PEER_HANDSHAKE_SECONDS,
-                admits=self._admits,
-                failed=self._on_handshake_failed,
-            )
-            await listener.listen(host, port, PEER_UNAUTHENTICATED_MAX)
-        else:
-            self._server = await self.host.listen(accept, host, port)
+        self._server = await self.host.listen(
+            partial(Link, self, self.codec, None),
+            self.own.listen,
+            self.own.listen_port("peer_port"),
+            PEER_UNAUTHENTICATED_MAX,
+            context=self._server_ssl,
+            seconds=PEER_HANDSHAKE_SECONDS,
+            admits=self._admits,
+            failed=self._on_handshake_failed,
+        )
         self.dial_all()
 
     async def stop(self) -> None:

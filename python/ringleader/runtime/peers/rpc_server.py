@@ -36,14 +36,15 @@ class RpcServer:
 
     async def start(self, host: str, port: int, context: ssl.SSLContext | None) -> None:
         """Start to listen. Raises OSError if the port is not available."""
-        accept, most = partial(_Connection, self), PEER_UNAUTHENTICATED_MAX
-        if context is None:  # asyncio's own server leaks a connection that arrives as it closes
-            self.listener = await self.host.listen_for_clients(accept, host, port)
-        else:
-            self.listener = Listener(
-                accept, context, seconds=PEER_HANDSHAKE_SECONDS, admits=lambda count: count < most
-            )
-            await self.listener.listen(host, port, most)
+        self.listener = await self.host.listen(
+            partial(_Connection, self),
+            host,
+            port,
+            PEER_UNAUTHENTICATED_MAX,
+            context=context,
+            seconds=PEER_HANDSHAKE_SECONDS,
+            admits=lambda count: count < PEER_UNAUTHENTICATED_MAX,
+        )
 
     async def stop(self) -> None:
         """Stop listening, and close all connections."""

@@ -116,7 +116,7 @@ class _Thread(Executor):
 
 
 class _Listener:
-    """An open port, as an `asyncio.Server` or a `Listener` whose only socket is itself."""
+    """An open port, as a `Listener` whose only socket is itself."""
 
     def __init__(self, host: SimHost, port: int) -> None:
         self.sockets = [self]
@@ -254,16 +254,14 @@ class SimHost(Host):
     def watch(self, name: str, call: Callable[[], None]) -> None:
         """Do nothing, because such a thread would watch the real machine."""
 
-    async def listen(self, factory: Any, host: str, port: int, backlog: int = 100) -> Any:
-        """Open a port."""
+    async def listen(
+        self, factory: Any, host: str, port: int, backlog: int = 0, **options: Any
+    ) -> Any:
+        """Open a port. A simulated connection is accepted at once."""
         if host != self.address or port in self.ports:
             raise sockets.error(errno.EADDRINUSE if host == self.address else errno.EADDRNOTAVAIL)
         self.ports[port] = factory
         return _Listener(self, port)
-
-    async def listen_for_clients(self, factory: Any, host: str, port: int, **options: Any) -> Any:
-        """Open a port. A simulated connection is accepted at once."""
-        return await self.listen(factory, host, port)
 
     async def connect(
         self,

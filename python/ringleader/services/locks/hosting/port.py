@@ -74,7 +74,7 @@ class LockListener:
             OSError: the address is not available.
         """
         factory = partial(_Connection, self)
-        self._listener = await self._host.listen_for_clients(
+        self._listener = await self._host.listen(
             factory,
             host,
             port,

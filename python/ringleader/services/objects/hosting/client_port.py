@@ -85,7 +85,7 @@ class ClientPort(Worker):
 
     async def _listen(self) -> None:
         runtime = self.runtime
-        self._listener = await runtime.host.listen_for_clients(
+        self._listener = await runtime.host.listen(
             partial(ClientConnection, self),
             runtime.own.listen,
             runtime.own.listen_port("port"),

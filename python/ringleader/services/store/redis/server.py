@@ -296,7 +296,7 @@ class RedisServer:
 
     async def _listen(self, port: int) -> int:
         """Listen on a port, with TLS if that is configured, and return the port's number."""
-        listener = await self._host.listen_for_clients(
+        listener = await self._host.listen(
             partial(self._accepted, is_native=self._accept_tls is not None),
             self.settings.host,
             port,
