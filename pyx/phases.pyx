@@ -5,7 +5,7 @@ cimport cython
 from cpython.number cimport PyIndex_Check
 from cpython.pycapsule cimport PyCapsule_GetPointer
 from cpython.set cimport PySet_Contains
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memchr
 
 from csrc.blocks cimport rl_key_block, rl_key_block_hash, rl_visit_blocks
@@ -223,23 +223,33 @@ cdef list _without(list names, frozenset down):
     return names
 
 
+cdef inline list _both(list old, list new):
+    return old + [name for name in new if name not in old]
+
+
 cdef class Router:
     """The base class of `Phase`, which answers for single keys.
 
     Keys with the label i are also written to their new replicas from the phase `begins[i]` on. They
     are read from them from the phase `switches[i]` on, and afterwards written only to them. Without
-    an `index`, all keys have the label 0. `old` and `new` are the locators' methods `get_nodes`.
+    an `index`, all keys have the label 0. `old` and `new` are the locators' methods `get_nodes`,
+    and `wanted` has the second argument of each.
+
+    `dead` has the phase in which each of some nodes in `down` died. A key whose old or new replicas
+    are all down, and one of them dead, uses one side only, as placement/deaths.py explains.
     """
 
     cdef uint32_t _number
     cdef RangeIndex _index
     cdef const uint32_t[::1] _begins, _switches
-    cdef object _int_key, _old, _new, _wanted
+    cdef object _int_key, _old, _new, _old_wanted, _new_wanted
     cdef frozenset _down
+    cdef dict _dead  # None if it is empty
 
     def __init__(
         self, uint32_t number, RangeIndex index, const uint32_t[::1] begins not None,
         const uint32_t[::1] switches not None, int_key, old, new, wanted, frozenset down not None,
+        dict dead not None,
     ):
         if self._down is not None:
             raise TypeError("the router is already initialised and may be in use")
@@ -247,7 +257,9 @@ cdef class Router:
         if begins.shape[0] != count or switches.shape[0] != count:
             raise ValueError(f"the phases do not match {count} labels")
         self._number, self._index, self._begins, self._switches = number, index, begins, switches
-        self._int_key, self._old, self._new, self._wanted = int_key, old, new, wanted
+        self._int_key, self._old, self._new = int_key, old, new
+        self._old_wanted, self._new_wanted = wanted
+        self._dead = dict(dead) or None
         self._down = down
 
     cdef inline Py_ssize_t _label_of(self, object key) except -1:
@@ -259,13 +271,40 @@ cdef class Router:
             key = self._int_key(key)
         return self._index._label_of(key)
 
-    cdef inline list _replicas(self, get_nodes, key):
-        cdef list names = get_nodes(key, self._wanted)
+    cdef inline list _replicas(self, get_nodes, key, wanted):
+        cdef list names = get_nodes(key, wanted)
         if not self._down:
             return names
         if not rl_sole_owner(names):  # a locator of the user's may keep its lists
             names = list(names)
         return _without(names, self._down)
+
+    cdef inline list _old_replicas(self, key):
+        return self._replicas(self._old, key, self._old_wanted)
+
+    cdef inline list _new_replicas(self, key):
+        return self._replicas(self._new, key, self._new_wanted)
+
+    cdef int64_t _last_death(self, list replicas) except -2:
+        """The phase in which the last of a side's replicas died, or -1 if they have not."""
+        cdef int64_t last = -1
+        if replicas and PySet_Contains(self._down, replicas[0]):  # then all of them are down
+            for name in replicas:
+                last = max(last, <int64_t>self._dead.get(name, -1))
+        return last
+
+    cdef list _despite_deaths(self, key, Py_ssize_t at, bint is_write):
+        """The readers or the writers of a key that may have lost all replicas of one side."""
+        cdef list old = self._old_replicas(key), new = self._new_replicas(key)
+        cdef int64_t switch = self._switches[at], death = self._last_death(old)
+        if death >= 0:
+            return old if death < switch else new
+        death = self._last_death(new)
+        if death >= 0:
+            return old if death <= switch else new
+        if is_write and self._begins[at] <= self._number <= switch:
+            return _both(old, new)
+        return old if self._number < switch else new
 
     def readers(self, key):
         """The names of the nodes from which you may read the key, in the order of `get_nodes`.
@@ -274,9 +313,11 @@ cdef class Router:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
         """
         cdef Py_ssize_t at = self._label_of(key)
+        if self._dead is not None:
+            return self._despite_deaths(key, at, False)
         if self._number < self._switches[at]:
-            return self._replicas(self._old, key)
-        return self._replicas(self._new, key)
+            return self._old_replicas(key)
+        return self._new_replicas(key)
 
     def writers(self, key):
         """The names of the nodes that must get each write and each deletion of the key.
@@ -287,9 +328,10 @@ cdef class Router:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
         """
         cdef Py_ssize_t at = self._label_of(key)
+        if self._dead is not None:
+            return self._despite_deaths(key, at, True)
         if self._number < self._begins[at]:
-            return self._replicas(self._old, key)
+            return self._old_replicas(key)
         if self._number > self._switches[at]:
-            return self._replicas(self._new, key)
-        cdef list old = self._replicas(self._old, key)
-        return old + [name for name in self._replicas(self._new, key) if name not in old]
+            return self._new_replicas(key)
+        return _both(self._old_replicas(key), self._new_replicas(key))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -18,15 +19,33 @@ def test_the_fleet_grows(start: Start) -> None:
     process = start("-W", "error", str(EXAMPLE / "grow.py"))
     out, err = process.communicate(timeout=120)
     assert (process.returncode, err.decode()) == (0, "")
-    assert out.count(b"reads were right") == 2
+    assert out.count(b"reads were right") == 3
+    assert len(re.findall(rb"paused-\w+: .* refusals: 1\b", out)) == 2
     assert out.decode().endswith("All 300 keys are on exactly their new replicas.\n")
 
 
+#: The check of the token, and the first words of the request that follows it.
+CHECK = "self._check(token)\n            "
+
+
 @pytest.mark.soak
-def test_the_routers_notice_missing_copies(start: Start, tmp_path: Path) -> None:
-    script = Path(shutil.copytree(EXAMPLE, tmp_path / "example"), "grow.py")
-    script.write_text(script.read_text("utf-8").replace("source.read(keys)", "{}"), "utf-8")
-    process = start(str(script))
+@pytest.mark.parametrize(
+    ("file", "right", "wrong", "noticed"),
+    [
+        ("grow.py", "fleet[source].read(token, keys)", "{}", "has None for "),
+        ("storage.py", f"{CHECK}return", "return", "has None for paused-reader"),
+        ("storage.py", f"{CHECK}for key, entry", "for key, entry", "for paused-writer"),
+    ],
+    ids=["no copies", "reads are not checked", "writes are not checked"],
+)
+def test_the_routers_notice_a_broken_rule(
+    start: Start, tmp_path: Path, file: str, right: str, wrong: str, noticed: str
+) -> None:
+    folder = Path(shutil.copytree(EXAMPLE, tmp_path / "example"))
+    text = (folder / file).read_text("utf-8")
+    assert text.count(right) == 1
+    (folder / file).write_text(text.replace(right, wrong), "utf-8")
+    process = start(str(folder / "grow.py"))
     _, err = process.communicate(timeout=120)
     assert process.returncode == 1
-    assert b"has None for user:" in err
+    assert noticed in err.decode()

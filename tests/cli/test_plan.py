@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from click.testing import Result
 
-from ringleader import HashRing, Node
+from ringleader import HashRing, Node, placement
 from ringleader.cli.rings import look
 from ringleader.cli.rings.amounts import format_bytes, format_seconds, parse_bytes, parse_rate
 from ringleader.cli.rings.shared import BINS_MAX, bins_of, percent
@@ -124,18 +124,52 @@ def test_plan(run: Run) -> None:
 
 @pytest.mark.usefixtures("files")
 def test_plan_shows_phases_only_if_asked(run: Run) -> None:
-    plan = load_ring("old.toml").diff(load_ring("new.toml")).plan(max_concurrent_per_node=2)
-    plain = run("plan", "old.toml", "new.toml").stdout
+    plan = load_ring("old.toml").diff(load_ring("new.toml")).plan()
+    plain = run("plan", "old.toml", "new.toml", "--concurrent", "1").stdout
     assert "phase" not in plain
     shown = run("plan", "old.toml", "new.toml", "--phases").stdout
     assert shown.startswith(plain)
-    rows = [line.split() for line in shown.removeprefix(plain).splitlines()[3:-1]]
+    table = shown.removeprefix(plain).partition("Run a phase's work")[0]
+    rows = [line.split() for line in table.splitlines()[3:]]
     assert [(int(row[0]), row[2]) for row in rows] == [(it.number, it.action) for it in plan.phases]
-    assert rows[1][-2:] == [str(len(plan.steps[0].transfers)), "transfers"]
+    assert rows[1][-2] == str(len(plan.steps[0].transfers))
     assert rows[-1][1] == str(len(plan))
     refused = run("plan", "old.toml", "new.toml", "--phases", "--json", "-")
     assert refused.exit_code != 0
     assert "give --json the name of a file" in refused.output
+
+
+@pytest.mark.usefixtures("files")
+@pytest.mark.parametrize(
+    "options",
+    [
+        "",
+        "--policy 2 --concurrent 3 --spread zone",
+        "--policy eu=1 --new-policy eu=2,us=1 --one-step",
+        "--policy 2 --new-spread dc --bytes 1TB --rate 1GB/s --link eu:us=1MB/s --piece 100GB",
+    ],
+)
+def test_the_printed_call_gives_the_listed_phases(run: Run, options: str) -> None:
+    words = ["plan", "old.toml", "new.toml", "--phases", "--json", "plan.json", *options.split()]
+    shown = run(*words).stdout
+    call = shown.partition("from this call:\n")[2].removesuffix("plan.json\n")
+    phases = eval(call, {name: getattr(placement, name) for name in placement.__all__})
+    steps = json.loads(Path("plan.json").read_text("utf-8"))["steps"]
+    assert [[(it.source, it.target) for it in phase.transfers] for phase in phases[1::3]] == [
+        [(it["from"], it["to"]) for it in step["transfers"]] for step in steps
+    ]
+    assert len(phases) == 4 or "--one-step" not in options
+
+
+@pytest.mark.usefixtures("files")
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [("--new-policy 3", "need --policy"), ("--one-step --concurrent 2", "omit --one-step")],
+)
+def test_plan_refuses_options_that_do_not_fit(run: Run, options: str, words: str) -> None:
+    refused = run("plan", "old.toml", "new.toml", *options.split())
+    assert refused.exit_code != 0
+    assert words in refused.output
 
 
 @pytest.mark.usefixtures("files")

@@ -63,13 +63,33 @@ def test_a_range_passes_through_four_states(twin: Twin) -> None:
     begins, switches = np.array([0, 1, 0], np.uint32), np.array([0, 3, 0], np.uint32)
     kept = ["x", "c", "a"]
     sides = (lambda key, n: ["a", "x", "b"]), (lambda key, n: kept)
+    down = frozenset("x")
     routers = [
-        twin.phases.Router(number, index, begins, switches, None, *sides, 3, frozenset("x"))
+        twin.phases.Router(number, index, begins, switches, None, *sides, (3, 3), down, {})
         for number in range(5)
     ]
     assert ["".join(it.readers(b"key")) for it in routers] == ["ab", "ab", "ab", "ca", "ca"]
     assert ["".join(it.writers(b"key")) for it in routers] == ["ab", "abc", "abc", "abc", "ca"]
     assert kept == ["x", "c", "a"]
+
+
+@pytest.mark.parametrize(
+    ("dead", "readers", "writers"),
+    [
+        ({"a": 1}, "bbcc", ["b", "bc", "bc", "c"]),
+        ({"a": 0, "b": 1}, ["ab"] * 4, ["ab"] * 4),
+        ({"a": 1, "b": 2}, "cccc", "cccc"),
+        ({"c": 2}, ["ab"] * 4, ["ab"] * 4),
+        ({"c": 3}, "cccc", "cccc"),
+    ],
+)
+def test_the_last_death_of_a_side_decides(twin: Twin, dead: dict, readers, writers) -> None:
+    begins, switches = np.array([1], np.uint32), np.array([2], np.uint32)
+    sides = (lambda key, n: ["a", "b", "y"][:n]), (lambda key, n: ["c", "z"][:n])
+    arguments = None, begins, switches, None, *sides, (2, 1), frozenset(dead), dead
+    routers = [twin.phases.Router(number, *arguments) for number in range(4)]
+    assert ["".join(it.readers(b"key")) for it in routers] == list(readers)
+    assert ["".join(it.writers(b"key")) for it in routers] == list(writers)
 
 
 def test_what_does_not_fit_is_refused(twin: Twin) -> None:
@@ -82,4 +102,4 @@ def test_what_does_not_fit_is_refused(twin: Twin) -> None:
     with pytest.raises(ValueError, match="outside the column or out"):
         index.labels(column, short, 0, 2)
     with pytest.raises(ValueError, match="do not match 3 labels"):
-        twin.phases.Router(0, index, short, short, None, None, None, 1, frozenset())
+        twin.phases.Router(0, index, short, short, None, None, None, (1, 1), frozenset(), {})

@@ -1,6 +1,6 @@
-"""A service follows docs/howto/move-data.md, on random changes of several nodes.
+"""A service follows docs/howto/move-data.md, on random changes of nodes and policies.
 
-Routers lag by one phase, copies arrive late and twice, and the move sometimes goes back.
+support/moving_service.py has the model and its faults.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from functools import partial
 from typing import Any
 
 import pytest
+from support.moving_service import KEYS, QuorumService, Service, WrongReadError
 from support.scale import seeds
 
 from ringleader import HashRing, Node, Replicas, errors, placement
 from ringleader.placement import plan_phases
 
-KEYS = [f"user:{number}" for number in range(120)]
 KINDS = {
     "HashRing": partial(HashRing, vnodes=8),
     "HashRing balanced": partial(HashRing, vnodes=8, placement="balanced"),
@@ -38,80 +38,6 @@ KINDS = {
 POLICIES = [2, 3, Replicas(3, "even-zone"), Replicas({"eu": 2, "us": 1})]
 
 
-class WrongReadError(AssertionError):
-    """A replica that is read has an old value, no value, or a deleted one."""
-
-
-class Service:
-    """Nodes that keep the higher version of each key. A deletion is the value None."""
-
-    def __init__(self, chance: random.Random, names: set[str], down: list[str]) -> None:
-        self.chance = chance
-        self.nodes: dict[str, dict] = {name: {} for name in sorted(names) if name not in down}
-        self.latest: dict[str, tuple] = {}
-        self.version = 0
-        self.copies: list[tuple[str, dict]] = []
-
-    def merge(self, name: str, entries: dict) -> None:
-        node = self.nodes[name]  # a node that is down is not there
-        for key, entry in entries.items():
-            if entry[0] > node.get(key, (0,))[0]:
-                node[key] = entry
-
-    def write(self, phase: Any, key: str, value: str | None) -> None:
-        self.version += 1
-        self.latest[key] = self.version, value
-        for name in phase.writers(key):
-            self.merge(name, {key: self.latest[key]})
-
-    def check(self, phases: list, keys: list[str]) -> None:
-        for phase in phases:
-            for key in keys:
-                assert phase.readers(key)
-                for name in phase.readers(key):
-                    if self.nodes[name].get(key) != self.latest[key]:
-                        raise WrongReadError(f"{key} on {name}")
-
-    def serve(self, phases: list, count: int) -> None:
-        """Routers in these phases write, delete and read. An earlier copy may arrive again."""
-        keys = self.chance.sample(KEYS, count)
-        for key in keys:
-            self.write(self.chance.choice(phases), key, self.chance.choice(["value", None]))
-        if self.copies:
-            self.merge(*self.chance.choice(self.copies))
-        self.check(phases, keys)
-
-    def work(self, phase: Any) -> None:
-        arriving = []
-        for transfer in phase.transfers:
-            source = self.nodes[transfer.source]
-            if entries := {key: source[key] for key in transfer.select(list(source))}:
-                arriving.append((transfer.target, entries))
-        self.serve([phase], 20)  # the copies are on their way
-        for copy in arriving:
-            self.merge(*copy)
-        self.copies += arriving
-        for drop in phase.drops:
-            for key in drop.select(list(self.nodes[drop.node])):
-                del self.nodes[drop.node][key]
-
-    def follow(self, phases: Any, *, lags: bool = True, goes_back: bool = True) -> None:
-        for key in KEYS:
-            self.write(phases[0], key, "first")
-        now, returns_left = 0, 3 * goes_back
-        while now < len(phases) - 1:
-            before = phases[now]
-            if returns_left and before.action in ("copy", "switch") and self.chance.random() < 0.3:
-                now, returns_left = now - 1, returns_left - 1
-            else:
-                now += 1
-            if lags:
-                self.serve([before, phases[now]], 30)
-            for _ in range(self.chance.choice([1, 1, 2])):
-                self.work(phases[now])
-            self.check([phases[now]], KEYS)
-
-
 def node(number: int) -> Node:
     return Node(f"10.0.0.{number}:11211", dc=("eu", "us")[number % 2], zone="abc"[number % 3])
 
@@ -125,15 +51,31 @@ def random_change(chance: random.Random, make: Any) -> tuple[Any, Any, list[str]
     return old, new, [node(number).name for number in leaving]
 
 
-def move(chance: random.Random, old: Any, new: Any, policy: Any, down: list[str]) -> None:
+def random_settings(chance: random.Random) -> dict[str, Any]:
+    if chance.random() < 0.3:
+        return {"one_step": True}
     settings = {"max_concurrent_per_node": chance.choice([1, 2, 4])}
     if chance.random() < 0.3:
         settings |= {"bytes_per_share": 1000, "max_bytes_per_transfer": 60}
-    service = Service(chance, {*old.names, *new.names}, down)
-    service.follow(plan_phases(old, new, policy, down=down, **settings))
+    return settings
+
+
+def assert_placed(service: Service, locator: Any, policy: Any) -> None:
+    """Each live node has exactly its keys, and no acknowledged write is missing."""
     for name, held in service.nodes.items():
-        due = [key for key in KEYS if name in new.get_nodes(key, policy or 1)]
-        assert held == {key: service.latest[key] for key in due}
+        assert set(held) == {key for key in KEYS if name in locator.get_nodes(key, policy or 1)}
+        assert all(entry[0] >= service.acknowledged[key][0] for key, entry in held.items())
+
+
+def move(
+    chance: random.Random, old: Any, new: Any, policy: Any, down: list[str], new_policy: Any = None
+) -> None:
+    settings = random_settings(chance)
+    phases = plan_phases(old, new, policy, new_policy=new_policy, down=down, **settings)
+    service = Service(chance, {*old.names, *new.names}, down)
+    service.fill(phases)
+    service.follow(phases)
+    assert_placed(service, new, new_policy or policy)
 
 
 @pytest.mark.parametrize("seed", seeds(range(12), 200))
@@ -184,6 +126,165 @@ def test_a_node_that_is_down_stays_while_others_join() -> None:
     move(random.Random(0), old, new, 3, [node(1).name])
     with pytest.raises(errors.SettingError, match="is down, but the new locator gives it data"):
         plan_phases(new, old, 3, down=[node(1).name])
+
+
+# --- other policies -------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("seed", seeds(range(len(KINDS)), 400))
+def test_the_policy_changes(seed: int) -> None:
+    chance = random.Random(seed)
+    old, new, _ = random_change(chance, list(KINDS.values())[seed % len(KINDS)])
+    before, after = chance.sample([1, Replicas({"eu": 2}), *POLICIES], 2)
+    move(chance, old, chance.choice([old, new, new]), before, [], after)
+
+
+@pytest.mark.parametrize(("before", "after"), [(2, 3), (3, 2)])
+def test_partitions_get_another_number_of_replicas(before: int, after: int) -> None:
+    old = placement.Partitions(6, before, map(node, range(7)))
+    new = old.copy()
+    new.set_replicas(after)
+    new.rebalance()
+    move(random.Random(0), old, new, before, [], after)
+    for policy in (None, before, after):
+        with pytest.raises(errors.PolicyError, match=f"policy={before} and new_policy={after}"):
+            plan_phases(old, new, policy)
+        with pytest.raises(errors.PolicyError, match="new_policy"):
+            _ = old.diff(new, policy).plan().phases
+
+
+def move_with_quorums(seed: int, counts: tuple[int, int], kind: Any = QuorumService) -> None:
+    chance = random.Random(seed)
+    old, new, _ = random_change(chance, KINDS[("HashRing", "Rendezvous")[seed % 2]])
+    phases = plan_phases(old, new, counts[0], new_policy=counts[1], one_step=True)
+    names = sorted({*old.names, *new.names})
+    service = kind(chance, set(names), counts)
+    service.fill(phases)
+    deaths = {chance.choice(names): chance.randrange(4)} if min(counts) > 2 else {}
+    service.follow(phases, deaths=deaths)
+
+
+@pytest.mark.parametrize("counts", [(3, 3), (1, 3), (3, 5), (3, 2), (3, 1), (5, 3)], ids=str)
+@pytest.mark.parametrize("seed", seeds([0], 40))
+def test_quorums(counts: tuple[int, int], seed: int) -> None:
+    move_with_quorums(seed, counts)
+
+
+# --- deaths ---------------------------------------------------------------------------------------
+
+
+def move_with_deaths(seed: int, kind: str, policies: Any, count: int, model: Any = Service) -> None:
+    """Nodes die in any phase. If every key has survived, a second move then replaces them."""
+    chance = random.Random(seed)
+    old, new, _ = random_change(chance, KINDS[kind])
+    phases = plan_phases(old, new, policies[0], new_policy=policies[1], **random_settings(chance))
+    names = sorted({*old.names, *new.names})
+    spare = [node(number) for number in range(20, 24)]
+    service = model(chance, {*names, *(it.name for it in spare)}, [])
+    service.fill(phases)
+    deaths = {name: chance.randrange(len(phases)) for name in chance.sample(names, count)}
+    service.follow(phases, deaths=deaths)
+    last = service.announced[-1].phase
+    behind = last.left_behind(KEYS)
+    if count < min(it if isinstance(it, int) else it.total for it in policies):
+        assert not behind.any()
+    if not behind.any():
+        assert_placed(service, new, policies[1])
+        rest = KINDS[kind]([it for it in (*new.nodes, *spare) if it.name not in deaths])
+        down = [name for name in new.names if name in deaths]
+        service.follow(plan_phases(new, rest, policies[1], down=down, one_step=True))
+        assert_placed(service, rest, policies[1])
+
+
+@pytest.mark.parametrize("seed", seeds(range(len(KINDS)), 400))
+def test_a_node_dies(seed: int) -> None:
+    policies = random.Random(seed).choices(POLICIES, k=2)
+    move_with_deaths(seed, list(KINDS)[seed % len(KINDS)], policies, 1)
+
+
+@pytest.mark.parametrize("kind", ["HashRing", "Maglev", "Rendezvous"])
+@pytest.mark.parametrize("seed", seeds(range(4), 100))
+def test_keys_that_lose_their_replicas_fail_visibly(kind: str, seed: int) -> None:
+    policies = [(1, 1), (2, 2), (2, 1), (1, 2)][seed % 4]
+    move_with_deaths(seed, kind, policies, max(policies) + seed // 4 % 2)
+
+
+# --- planted bugs, which the model must find ------------------------------------------------------
+
+
+class ReadsAreNotFenced(Service):
+    def get(self, name: str, token: int, key: str) -> tuple:
+        return super().get(name, len(self.announced), key)
+
+
+class WritesAreNotFenced(Service):
+    def merge(self, name: str, token: int, entries: dict) -> None:
+        super().merge(name, len(self.announced), entries)
+
+
+class TheDeadNodeStillAnswers(Service):
+    """It is only cut off from the coordinator, so a paused router can still use it."""
+
+    def kill(self, name: str) -> None:
+        self.cut_off = name, self.nodes.pop(name)
+
+    def node(self, name: str, token: int) -> dict:
+        if self.dead and name == self.cut_off[0]:
+            return self.cut_off[1]
+        return super().node(name, token)
+
+
+class CopiesFromTheDeadNodeAreSkipped(Service):
+    def left_out(self, phase: Any) -> Any:
+        left = super().left_out(phase)
+        left.transfers = [it for it in phase.transfers if not {it.source, it.target} & {*self.dead}]
+        return left
+
+
+class DeathsAreDatedTooLate(Service):
+    def left_out(self, phase: Any) -> Any:
+        return phase.without(dict.fromkeys(self.dead, phase.number))
+
+
+class FewerReplicasAreNotRepaired(QuorumService):
+    def repair(self, known: Any) -> None:
+        pass
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("bug", "replicas"),
+    [
+        (ReadsAreNotFenced, 2),
+        (WritesAreNotFenced, 2),
+        (TheDeadNodeStillAnswers, 2),
+        (CopiesFromTheDeadNodeAreSkipped, 2),
+        (DeathsAreDatedTooLate, 1),
+    ],
+)
+def test_a_broken_rule_gives_wrong_reads(bug: Any, replicas: int) -> None:
+    def moves(model: Any) -> None:
+        for seed in range(6):
+            move_with_deaths(seed, "HashRing", (replicas, replicas), 1, model)
+
+    moves(Service)
+    with pytest.raises(WrongReadError):
+        moves(bug)
+
+
+@pytest.mark.parametrize("counts", [(3, 1), (5, 3)], ids=str)
+def test_fewer_replicas_need_a_repair_with_quorums(counts: tuple[int, int]) -> None:
+    with pytest.raises(WrongReadError):
+        move_with_quorums(0, counts, FewerReplicasAreNotRepaired)
+
+
+def test_a_new_policy_needs_its_own_copies() -> None:
+    """The bug is to plan with the new policy on both sides, while the data follows the old one."""
+    ring = KINDS["HashRing"](map(node, range(6)))
+    service = Service(random.Random(0), set(ring.names), [])
+    service.fill(plan_phases(ring, ring, 2))
+    with pytest.raises(WrongReadError):
+        service.follow(plan_phases(ring, ring, 3))
 
 
 # --- simpler recipes, which the test must reject --------------------------------------------------
@@ -241,7 +342,10 @@ def follow_recipe(recipe: Any, joining: list[str], *, lags: bool) -> None:
     names = ["eu-1", "eu-2", "us-1", "us-2"]
     old, new = (HashRing(Node(it, dc=it[:2]) for it in part) for part in (names, names + joining))
     plan = old.diff(new, Replicas({"eu": 2, "us": 1})).plan()
-    Service(random.Random(0), set(new.names), []).follow(recipe(plan), lags=lags, goes_back=False)
+    service, phases = Service(random.Random(0), set(new.names), []), recipe(plan)
+    service.has_paused_routers = False
+    service.fill(phases)
+    service.follow(phases, lags=lags, goes_back=False)
 
 
 @pytest.mark.ci

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import base64
 import dataclasses
+import json
 import os
 import pickle
 import subprocess
 import sys
+import zlib
 from functools import partial
 from itertools import pairwise
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
 import pytest
+from vectors.make_plan_pickles import PLANS, digest
 
 from ringleader import HashRing, Node, Replicas, errors, hashing, placement
 from ringleader.placement import NO_NODE, JumpHash, Rendezvous, plan_phases
@@ -23,6 +28,13 @@ KEYS = [f"user:{number}" for number in range(200)]
 POLICY = Replicas({"eu": 2, "us": 1})
 NODES = [Node(f"{dc}-{number}", dc=dc) for number in (1, 2, 3) for dc in ("eu", "us")]
 OLD, NEW = HashRing(NODES[:4]), HashRing(NODES)
+PICKLED = json.loads((Path(__file__).parents[1] / "vectors/plan-pickles.json").read_text("utf-8"))
+
+
+def despite(dead: dict[str, int], phases: Any) -> list:
+    return [phase.without(dead) for phase in phases]
+
+
 MOVES = {
     "ranges": lambda: plan_phases(OLD, NEW, POLICY),
     "ranges, one owner": lambda: plan_phases(OLD, NEW),
@@ -32,6 +44,14 @@ MOVES = {
     ),
     "keys": lambda: plan_phases(Rendezvous(NODES[:4]), Rendezvous(NODES), POLICY),
     "keys, down": lambda: plan_phases(Rendezvous(NODES[:4]), NEW, 2, down=["eu-1", "us-1"]),
+    "ranges, more replicas": lambda: plan_phases(OLD, NEW, 1, new_policy=POLICY),
+    "ranges, fewer replicas": lambda: plan_phases(OLD, NEW, POLICY, new_policy=2),
+    "keys, more replicas": lambda: plan_phases(Rendezvous(NODES[:4]), NEW, new_policy=3),
+    "ranges, dead": lambda: despite({"eu-1": 1}, plan_phases(OLD, NEW, POLICY)),
+    "ranges, left behind": lambda: despite({"eu-1": 4, "us-3": 5}, plan_phases(OLD, NEW)),
+    "keys, left behind": lambda: despite(
+        {"eu-1": 1, "us-1": 2, "us-3": 3}, plan_phases(Rendezvous(NODES[:4]), NEW)
+    ),
 }
 
 
@@ -115,6 +135,52 @@ def test_a_lost_range_stays_on_its_failed_node_until_the_last_step() -> None:
         readers = {name for key in lost for name in phase.readers(key)}
         assert (readers == {"eu-1"}) == (phase.number < len(phases) - 2)
         assert not any(it.select(lost) for it in (*phase.transfers, *phase.drops))
+
+
+def test_one_step_has_four_phases_and_all_the_work() -> None:
+    movement = OLD.diff(NEW, POLICY)
+    (step,) = movement.plan(one_step=True).steps
+    assert len(movement.plan()) > 1
+    assert {(it.source, it.target): it.length for it in step.transfers} == movement.pairs
+    assert sum(drop.length for drop in step.drops) == sum(movement.given_up)
+    assert (
+        len(plan_phases(OLD, NEW, one_step=True)) == len(plan_phases(OLD, OLD, one_step=True)) == 4
+    )
+
+
+def test_a_movement_counts_the_replicas_of_each_policy() -> None:
+    movement = OLD.diff(NEW, Replicas({"eu": 2}), new_policy=POLICY)
+    assert (sum(movement.before), sum(movement.after)) == (2 << 64, 3 << 64)
+    assert movement.datacenters["eu", "us"] == 1 << 64
+    assert movement.ideal_share == pytest.approx(1 + 2 / 3)
+    assert movement.of(KEYS).count == len(KEYS)
+    assert movement.plan().to_dict()["new_policy"]["replicas"] == {"eu": 2, "us": 1}
+    assert "new_policy" not in OLD.diff(NEW, POLICY).plan().to_dict()
+
+
+def test_other_replicas_send_exactly_what_a_dead_node_was_to_send() -> None:
+    def copies(phase: Any) -> list[tuple[str, str]]:
+        return sorted((it.target, key) for it in phase.transfers for key in it.select(KEYS))
+
+    phase = plan_phases(OLD, NEW, POLICY, one_step=True, bytes_per_share=10**9)[1]
+    left = phase.without({"eu-1": 1})
+    assert copies(left) == copies(phase)
+    assert sum(it.length for it in left.transfers) == sum(it.length for it in phase.transfers)
+    assert sum(it.bytes for it in left.transfers) == pytest.approx(
+        sum(it.bytes for it in phase.transfers)
+    )
+    assert {it.source for it in left.transfers if it.target == "eu-3"} == {"eu-2"}
+    assert "eu-1" in {it.source for it in phase.transfers}
+
+
+@pytest.mark.parametrize("kind", [HashRing, Rendezvous])
+def test_a_key_stays_on_its_old_node_if_its_new_one_dies(kind: Any) -> None:
+    old, new = kind(NODES[:4]), kind(NODES)
+    behind = new.group_keys(KEYS)["eu-3"]
+    for phase in despite({"eu-3": 1}, plan_phases(old, new)):
+        assert [key for key, it in zip(KEYS, phase.left_behind(KEYS), strict=True) if it] == behind
+        assert all(phase.readers(key) == phase.writers(key) == [old[key]] for key in behind)
+        assert not any(it.select(behind) for it in (*phase.transfers, *phase.drops))
 
 
 def test_later_changes_of_the_locators_have_no_effect() -> None:
@@ -218,6 +284,17 @@ def test_a_pickled_plan_selects_the_same_keys() -> None:
     assert selected(pickle.loads(pickle.dumps(plan))) == before
 
 
+@pytest.mark.parametrize("name", PICKLED)
+def test_a_plan_that_release_0_11_pickled_gives_its_answers(name: str) -> None:
+    plan = pickle.loads(zlib.decompress(base64.b64decode(PICKLED[name]["pickle"])))
+    assert digest(plan) == digest(PLANS[name]()) == PICKLED[name]["digest"]
+    dead = {"us-2": 1}
+    for one, other in zip(plan.phases, PLANS[name]().phases, strict=True):
+        assert (
+            one.without(dead).lookup_writers(KEYS) == other.without(dead).lookup_writers(KEYS)
+        ).all()
+
+
 def test_work_with_ranges_is_pickled_without_its_locator() -> None:
     secret = b"sixteen byte key"
     seed = int.from_bytes(secret, "little")
@@ -277,6 +354,30 @@ def test_bad_arguments_are_refused_at_once(kind: Any) -> None:
         (errors.PolicyTypeError, (old, new, "2"), {}),
         (errors.NodeNotFound, (old, new), {"down": ["c"]}),
         (errors.NodeTypeError, (old, new), {"down": "a"}),
+        (errors.TooFewNodes, (old, new, 2), {"new_policy": 4}),
+        (errors.PolicyTypeError, (old, new, 2), {"new_policy": "3"}),
+        (errors.SettingError, (old, new, 2), {"new_policy": 1, "down": ["a"]}),
     ]:
         with pytest.raises(error):
             plan_phases(*arguments, **options)
+
+
+def test_one_step_is_refused_with_the_settings_of_steps() -> None:
+    for options in ({"max_concurrent_per_node": 2}, {"max_bytes_per_transfer": 5}):
+        with pytest.raises(errors.SettingError, match="cannot be combined with one_step"):
+            plan_phases(OLD, NEW, one_step=True, bytes_per_share=100, **options)
+    with pytest.raises(errors.SettingTypeError, match="True or False"):
+        plan_phases(OLD, NEW, one_step="no")
+
+
+def test_bad_deaths_are_refused(phases: Any) -> None:
+    for error, words, dead in [
+        (errors.NodeTypeError, "number of the phase in which it died", ["eu-1"]),
+        (errors.NodeTypeError, "must be a str", {1: 1}),
+        (errors.NodeNotFound, "did you mean 'eu-1'", {"eu1": 1}),
+        (errors.SettingTypeError, "eu-1", {"eu-1": "1"}),
+        (errors.SettingError, "no phase of this move", {"eu-1": len(phases)}),
+        (errors.SettingError, "no phase of this move", {"eu-1": -1}),
+    ]:
+        with pytest.raises(error, match=words):
+            phases[1].without(dead)

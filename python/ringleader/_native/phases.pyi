@@ -37,8 +37,9 @@ class Router:
         int_key: Callable[[Key], Key] | None,
         old: Callable[[Key, _Wanted], list[str]],
         new: Callable[[Key, _Wanted], list[str]],
-        wanted: _Wanted,
+        wanted: tuple[_Wanted, _Wanted],
         down: frozenset[str],
+        dead: dict[str, int],
     ) -> None: ...
     def readers(self, key: Key) -> list[str]: ...
     def writers(self, key: Key) -> list[str]: ...

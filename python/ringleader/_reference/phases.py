@@ -71,8 +71,9 @@ class Router:
         int_key: Callable[[object], object] | None,
         old: Callable[[object, _Wanted], list[str]],
         new: Callable[[object, _Wanted], list[str]],
-        wanted: _Wanted,
+        wanted: tuple[_Wanted, _Wanted],
         down: frozenset[str],
+        dead: dict[str, int],
     ) -> None:
         count = 1 if index is None else index.label_count
         if len(begins) != count or len(switches) != count:
@@ -83,14 +84,32 @@ class Router:
 
         self._number, self._index, self._int_key = number, index, int_key
         self._begins, self._switches = begins, switches
-        self._old: Callable[[object], list[str]] = lambda key: live(old(key, wanted))
-        self._new: Callable[[object], list[str]] = lambda key: live(new(key, wanted))
+        self._down, self._dead = down, dict(dead)
+        self._old: Callable[[object], list[str]] = lambda key: live(old(key, wanted[0]))
+        self._new: Callable[[object], list[str]] = lambda key: live(new(key, wanted[1]))
 
     def _label_of(self, key: object) -> int:
         if self._index is None:
             return 0
         hashed = key if self._int_key is None else self._int_key(key)
         return self._index._label_of(key_bytes(hashed))
+
+    def _last_death(self, replicas: list[str]) -> int | None:
+        """The phase in which the last of a side's replicas died, or None if they have not."""
+        if not self._down.issuperset(replicas):
+            return None
+        return max((self._dead[name] for name in replicas if name in self._dead), default=None)
+
+    def _only_side(self, key: object, switch: int) -> list[str] | None:
+        """The replicas that a key uses in all phases, if all those of one side have died."""
+        if not self._dead:
+            return None
+        old, new = self._old(key), self._new(key)
+        if (death := self._last_death(old)) is not None:
+            return old if death < switch else new
+        if (death := self._last_death(new)) is not None:
+            return old if death <= switch else new
+        return None
 
     def readers(self, key: object) -> list[str]:
         """The names of the nodes from which you may read the key, in the order of `get_nodes`.
@@ -99,6 +118,8 @@ class Router:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
         """
         at = self._label_of(key)
+        if only := self._only_side(key, int(self._switches[at])):
+            return only
         return self._old(key) if self._number < self._switches[at] else self._new(key)
 
     def writers(self, key: object) -> list[str]:
@@ -110,6 +131,8 @@ class Router:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
         """
         at = self._label_of(key)
+        if only := self._only_side(key, int(self._switches[at])):
+            return only
         if self._number < self._begins[at]:
             return self._old(key)
         if self._number > self._switches[at]:

@@ -80,6 +80,10 @@ class TableLocator:
         """A modulus for the hashes of keys, or 0, and ends of `ranges` in terms of the results."""
         return 0, ends
 
+    def _replicas_in_table(self) -> float | None:
+        """The number of replicas that the table itself gives each key, if it has such a number."""
+        return None
+
 
 class CopyMixin:
     """Makes `copy.copy` and `copy.deepcopy` call `copy()`, which shares the immutable tables."""

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from copy import copy
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringleader.containers import Container
+from ringleader.errors import PolicyError, SettingError
 from ringleader.forks import cached_property
+from ringleader.placement.bases import TableLocator
 from ringleader.placement.locator import BasicLocator
 from ringleader.placement.node import Node
 from ringleader.placement.topology import Replicas
@@ -33,6 +36,16 @@ class Side:
         self.locator, self.ids = locator, ids
         self._wanted = wanted
 
+    @property
+    def wanted(self) -> Replicas | int:
+        """The policy of this side, as its locator takes it."""
+        return self._wanted
+
+    @property
+    def width(self) -> int:
+        """The number of replicas that each key has on this side."""
+        return self._wanted.total if isinstance(self._wanted, Replicas) else int(self._wanted)
+
     def _own_positions(self, keys: Container) -> Positions:
         if self._wanted == 1:
             return self.locator.lookup(keys.keys)[:, np.newaxis]
@@ -54,11 +67,17 @@ class Side:
 
 
 class Change:
-    """The old and the new locator, which nobody may change, with a policy and the failed nodes.
+    """The old and the new locator, which nobody may change, with policies and the failed nodes.
 
     Attributes:
         nodes, names: the nodes of both locators, sorted by name. Positions refer to them.
+        down: the nodes that were down when the move was planned, and those that have died since.
+        dead: the phase in which each of the latter died.
     """
+
+    # Pickles of release 0.11.0 lack these attributes.
+    dead: Mapping[str, int] = {}
+    _replicas_in_tables: tuple[float | None, ...] = ()
 
     def __init__(
         self,
@@ -66,12 +85,51 @@ class Change:
         new: BasicLocator,
         policy: Replicas | int | None,
         down: frozenset[str],
+        new_policy: Replicas | int | None = None,
     ) -> None:
-        self.wanted = 1 if policy is None else policy
+        wanted = 1 if policy is None else policy
         self.down = down
         self.nodes, old_ids, new_ids = united(old.nodes, new.nodes)
         self.names = tuple(node.name for node in self.nodes)
-        self.old, self.new = Side(old, self.wanted, old_ids), Side(new, self.wanted, new_ids)
+        self.old = Side(old, wanted, old_ids)
+        self.new = Side(new, wanted if new_policy is None else new_policy, new_ids)
+        if new_policy is None and isinstance(old, TableLocator) and isinstance(new, TableLocator):
+            self._replicas_in_tables = old._replicas_in_table(), new._replicas_in_table()
+
+    def check(self) -> None:
+        """Refuse a change whose phases would leave replicas without their data.
+
+        Raises:
+            PolicyError: the tables differ in their number of replicas, but the policies do not.
+            SettingError: keys could lose their live replicas, and keep only those that are down.
+        """
+        counts = [count for count in self._replicas_in_tables if count is not None]
+        if len(set(counts)) > 1:
+            before, after = counts
+            raise PolicyError(
+                f"the old table has {before:g} replicas and the new one {after:g}, so say how many "
+                f"nodes hold a key before and after the move: policy={int(before)} and "
+                f"new_policy={int(after)}, or --policy and --new-policy"
+            )
+        staying = sorted(self.down.intersection(self.new.locator.names))
+        if self.old.width > self.new.width <= len(staying):
+            raise SettingError(
+                f"{staying[0]!r} is down, and the new policy could leave keys with no other "
+                "replicas than those that are down; remove it from the new locator, or move the "
+                "data when it is back"
+            )
+
+    def without(self, dead: Mapping[str, int]) -> Change:
+        """The same change, after these nodes have died in these phases."""
+        change = copy(self)
+        change.dead, change.down = {**self.dead, **dead}, self.down.union(dead)
+        vars(change).pop("is_down", None)
+        return change
+
+    @property
+    def may_lose_a_side(self) -> bool:
+        """Whether deaths may have left a key without live old, or without live new replicas."""
+        return bool(self.dead) and len(self.down) >= min(self.old.width, self.new.width)
 
     @cached_property
     def positions(self) -> dict[str, int]:
@@ -93,16 +151,20 @@ class Change:
             np.array([zones.setdefault((node.dc, node.zone), len(zones)) for node in self.nodes]),
         )
 
-    def is_source(self, node: int, old: Positions, targets: Positions) -> NDArray[np.bool_]:
-        """For each row of old replicas, whether `node` has to copy the key to the row's target.
+    def sources(self, old: Positions, targets: Positions) -> Positions:
+        """For each row of old replicas, the first of those that are nearest to the row's target.
 
-        A target that has no copy gets it from the first of the nearest replicas that are not down.
+        A node that is down is chosen only if the whole row is down.
         """
-        wanting = targets[:, np.newaxis]
         distances = np.where(self.is_down[old], len(self._places) + 1, 0)
         for places in self._places:
-            distances += places[old] != places[wanting]
-        sources = old[np.arange(len(old)), distances.argmin(axis=1)]
-        is_source: NDArray[np.bool_] = (sources == node) & (old != wanting).all(axis=1)
+            distances += places[old] != places[targets[:, np.newaxis]]
+        sources: Positions = old[np.arange(len(old)), distances.argmin(axis=1)]
+        return sources
+
+    def is_source(self, node: int, old: Positions, targets: Positions) -> NDArray[np.bool_]:
+        """For each row of old replicas, whether `node` has to copy the key to the row's target."""
+        is_source: NDArray[np.bool_] = self.sources(old, targets) == node
+        is_source &= (old != targets[:, np.newaxis]).all(axis=1)
         is_source &= not self.is_down[node]
         return is_source

@@ -614,6 +614,7 @@ class Located(TableLocator):
         other: typing.Any,
         policy: topology.Replicas | int | None = None,
         *,
+        new_policy: topology.Replicas | int | None = None,
         down: Iterable[str] = (),
     ) -> movement.Movement:
         """Return the exact ranges of keys that move if `other` replaces this locator.
@@ -626,6 +627,8 @@ class Located(TableLocator):
             policy: a `Replicas` policy or a number of replicas. If you give one, all replicas are
                 compared, and not only the owners. The result then says which ranges each node
                 copies, from where it copies them, and which ranges it drops.
+            new_policy: the policy of `other`, if the change also adds or removes replicas or
+                datacenters, or spreads them in another way. By default, it is `policy`.
             down: names of nodes of this locator that have failed. Nothing is copied from them.
 
         Raises:
@@ -637,7 +640,7 @@ class Located(TableLocator):
                 them cannot satisfy it.
             NodeTypeError: `other` is not a locator.
         """
-        return movement.diff(self, other, policy, down)
+        return movement.diff(self, other, policy, down, new_policy)
 
     def assign_bounded(
         self,

@@ -102,6 +102,16 @@ class Locator(BasicLocator, Protocol, metaclass=_ChecksBasics):
     def __contains__(self, name: object) -> bool:
         """Whether a node has this name."""
 
+    def diff(
+        self,
+        other: Any,
+        policy: Replicas | int | None = None,
+        *,
+        new_policy: Replicas | int | None = None,
+        down: Iterable[str] = (),
+    ) -> Any:
+        """The ranges of keys that change their nodes if `other` replaces this locator."""
+
     def node(self, name: str) -> Node:
         """The `Node` that has this name."""
 

@@ -28,6 +28,7 @@ from ringleader.placement.change import Change, united
 from ringleader.placement.locator import BasicLocator
 from ringleader.placement.node import Node
 from ringleader.placement.phases import Phase, of_keys
+from ringleader.placement.pieces import Pieces
 from ringleader.placement.plan import Plan, make_plan
 from ringleader.placement.ranges import (
     CIRCLE,
@@ -117,6 +118,7 @@ def moved(
     keys: KeyColumn,
     policy: Replicas | int | None = None,
     *,
+    new_policy: Replicas | int | None = None,
     threads: int = 1,
 ) -> KeyMovement:
     """Find the keys whose owner differs between any two locators.
@@ -126,6 +128,7 @@ def moved(
         keys: any column of keys; an iterator is read to its end.
         policy: a `Replicas` policy or a number of replicas. If you give one, a key counts as moved
             when the set of its replicas changes.
+        new_policy: the policy of `b`, if it differs from that of `a`.
         threads: the number of threads, as in `lookup`.
 
     Raises:
@@ -141,13 +144,14 @@ def moved(
     old, new = _still(a), _still(b)
     nodes, a_ids, b_ids = united(old.nodes, new.nodes)
     names = tuple(node.name for node in nodes)
-    if policy is None:
+    if policy is None and new_policy is None:
         before = a_ids[old.lookup(column, threads=threads)]
         after = b_ids[new.lookup(column, threads=threads)]
         return KeyMovement(names, before != after, before, after)
-    wanted: Any = policy  # an int, or what the locators take for a policy
+    wanted = 1 if policy is None else policy
+    new_wanted = wanted if new_policy is None else new_policy
     before = a_ids[old.lookup_replicas(column, wanted, threads=threads)]
-    after = b_ids[new.lookup_replicas(column, wanted, threads=threads)]
+    after = b_ids[new.lookup_replicas(column, new_wanted, threads=threads)]
     if before.shape[1] != after.shape[1]:
         return KeyMovement(names, np.ones(len(before), dtype=bool), before, after)
     changed = np.any(np.sort(before, axis=1) != np.sort(after, axis=1), axis=1)
@@ -193,32 +197,45 @@ def _check_spaces(a: Space, b: Space) -> None:
         )
 
 
+def _checked_policy(name: str, policy: Replicas | int | None) -> Replicas | int | None:
+    if policy is None or isinstance(policy, Replicas):
+        return policy
+    if isinstance(policy, bool) or not hasattr(policy, "__index__"):
+        raise PolicyTypeError(
+            f"{name} must be a Replicas or a number of replicas, not {type(policy).__name__}"
+        )
+    return Replicas(index(policy)).total
+
+
+def _as_policy(wanted: Replicas | int) -> Replicas:
+    return wanted if isinstance(wanted, Replicas) else Replicas(wanted)
+
+
 def diff(
-    a: Any, b: Any, policy: Replicas | int | None = None, down: Iterable[str] = ()
+    a: Any,
+    b: Any,
+    policy: Replicas | int | None = None,
+    down: Iterable[str] = (),
+    new_policy: Replicas | int | None = None,
 ) -> Movement:
     """The movement from `a` to `b`. Same as `Located.diff`."""
-    checked: Replicas | None = None
-    if isinstance(policy, Replicas):
-        checked = policy
-    elif policy is not None:
-        if isinstance(policy, bool) or not hasattr(policy, "__index__"):
-            raise PolicyTypeError(
-                "policy must be a Replicas or a number of replicas, not " + type(policy).__name__
-            )
-        policy = index(policy)
-        checked = Replicas(policy)
+    wanted = _checked_policy("policy", policy)
+    new_wanted = _checked_policy("new_policy", new_policy)
+    if wanted is None and new_wanted is not None:
+        wanted = 1
+    checked = None if wanted is None else _as_policy(wanted)
     for locator in (a, b):
         if not hasattr(locator, "lookup") or not hasattr(locator, "names"):
             raise NodeTypeError(f"movement needs two locators, not {type(locator).__name__}")
     a, b = _still(a), _still(b)
-    old, new = _ranges_of(a, policy), _ranges_of(b, policy)
+    old, new = _ranges_of(a, wanted), _ranges_of(b, wanted if new_wanted is None else new_wanted)
     _check_spaces(old.space, new.space)
     if (getattr(a, "int_keys", None) == "text") != (getattr(b, "int_keys", None) == "text"):
         raise SpaceError(
             'only one of the two locators has int_keys="text", so int keys move between ranges; '
             "moved(a, b, keys) of ringleader.placement counts the keys that move"
         )
-    return Movement(a, b, old, new, checked, policy, _checked_down(down, a))
+    return Movement(a, b, old, new, checked, wanted, _checked_down(down, a), new_wanted)
 
 
 def _checked_down(down: Iterable[str], old: BasicLocator) -> frozenset[str]:
@@ -240,7 +257,9 @@ def plan_phases(
     new: BasicLocator,
     policy: Replicas | int | None = None,
     *,
+    new_policy: Replicas | int | None = None,
     down: Iterable[str] = (),
+    one_step: bool = False,
     max_concurrent_per_node: int = 1,
     max_bytes_per_s: float | None = None,
     bytes_per_share: float | Mapping[str, float] | None = None,
@@ -257,15 +276,21 @@ def plan_phases(
     Equal arguments give equal phases in every process. Later changes of the locators do not affect
     them. `Phase` has the rules of a move.
 
+    With `one_step=True`, every move has these four phases. Without it, a move of ranges has three
+    phases for each of its steps, and frees space after each. `new_policy` adds or removes replicas
+    or datacenters.
+
     If `diff` can compare the locators' ranges, the result is
-    `old.diff(new, policy, down=down).plan(...).phases`. Otherwise all keys move in a single step,
-    and the settings of the plan have no effect. Each old node then has a `KeyTransfer` to each
-    other new node, and a `KeyDrop`.
+    `old.diff(new, policy, ...).plan(...).phases`. Otherwise all keys move in a single step, and the
+    settings of the plan have no effect. Each old node then has a `KeyTransfer` to each other new
+    node, and a `KeyDrop`.
 
     The arguments and errors are those of `diff` and `make_plan`, but there is no `SpaceError`.
 
     Raises:
-        SettingError: the plan has ranges, and a node that is down would have to receive some.
+        SettingError: the plan has ranges, and a node that is down would have to receive some. Or
+            the new policy has so few replicas that all those of a key could be down.
+        PolicyError: two `Partitions` differ in their number of replicas, and `new_policy` is None.
     """
     for locator in (old, new):
         if not isinstance(locator, BasicLocator):
@@ -273,15 +298,16 @@ def plan_phases(
     old, new = _still(old), _still(new)
     failed = _checked_down(down, old)
     try:
-        movement = diff(old, new, policy, failed)
+        movement = diff(old, new, policy, failed, new_policy)
     except SpaceError:
         movement = None
     if movement is None or not isinstance(old, TableLocator):  # only a table can hash its keys
-        change = Change(old, new, policy, failed)
-        for locator in (old, new):
-            locator.get_nodes(b"", change.wanted)  # raises now what each lookup would raise
+        change = Change(old, new, policy, failed, new_policy)
+        for side in (change.old, change.new):
+            side.locator.get_nodes(b"", side.wanted)  # raises now what each lookup would raise
         return of_keys(change)
     return movement.plan(
+        one_step=one_step,
         max_concurrent_per_node=max_concurrent_per_node,
         max_bytes_per_s=max_bytes_per_s,
         bytes_per_share=bytes_per_share,
@@ -308,7 +334,7 @@ class Movement:
     Attributes:
         nodes: the nodes of both locators, sorted by name. A node in both is taken from `b`.
         names: the names of those nodes. `sources` and `targets` hold positions in `names`.
-        policy: the replica policy, or None.
+        policy: the replica policy of `a`, or None.
         space: the hash space.
         old, new: the `Ranges` before and after.
         down: the names of nodes that cannot be sources.
@@ -317,6 +343,8 @@ class Movement:
         add_pieces, add_sources, add_targets: the piece, source and target of each new copy.
         drop_pieces, drop_nodes: the piece and node of each dropped copy.
     """
+
+    _new_wanted: Replicas | int | None = None  # pickles of release 0.11.0 lack it
 
     def __init__(
         self,
@@ -327,9 +355,10 @@ class Movement:
         policy: Replicas | None = None,
         wanted: Replicas | int | None = None,
         down: frozenset[str] = frozenset(),
+        new_wanted: Replicas | int | None = None,
     ) -> None:
         self._a, self._b = a, b
-        self._wanted = wanted  # the policy as the two locators take it
+        self._wanted, self._new_wanted = wanted, new_wanted  # as the locators take the policies
         self.old, self.new = old, new
         self.policy = policy
         self.down = down
@@ -363,6 +392,11 @@ class Movement:
             *(self.drop_pieces, self.drop_nodes),
         ):
             column.flags.writeable = False
+
+    @property
+    def new_policy(self) -> Replicas | None:
+        """The replica policy of `b`. It is `policy`, unless you gave `diff` another one."""
+        return self.policy if self._new_wanted is None else _as_policy(self._new_wanted)
 
     def _set_lost_apart(self) -> None:
         """A piece without a live source is neither copied nor dropped."""
@@ -493,7 +527,8 @@ class Movement:
         With a policy, weights divide each datacenter's replicas (or all replicas, if it names no
         datacenters). A node gets at most one replica of a key. Zones are ignored.
         """
-        old, new = due_shares(self.old.nodes, self.policy), due_shares(self.new.nodes, self.policy)
+        old = due_shares(self.old.nodes, self.policy)
+        new = due_shares(self.new.nodes, self.new_policy)
         return sum(max(0.0, share - old.get(name, 0.0)) for name, share in new.items())
 
     @cached_property
@@ -540,7 +575,11 @@ class Movement:
 
     @cached_property
     def _change(self) -> Change:
-        return Change(self._a, self._b, self._wanted, self.down)
+        return Change(self._a, self._b, self._wanted, self.down, self._new_wanted)
+
+    @property
+    def _pieces(self) -> Pieces:
+        return Pieces(self.piece_starts, self.piece_ends, self.old, self.new)
 
     def of(self, keys: KeyColumn, threads: int = 1) -> KeyMovement:
         """Which of these keys move, and between which nodes.
@@ -549,11 +588,13 @@ class Movement:
 
         Cost: two lookups for each key.
         """
-        return moved(self._a, self._b, keys, self._wanted, threads=threads)
+        a, b = self._a, self._b
+        return moved(a, b, keys, self._wanted, new_policy=self._new_wanted, threads=threads)
 
     def plan(
         self,
         *,
+        one_step: bool = False,
         max_concurrent_per_node: int = 1,
         max_bytes_per_s: float | None = None,
         bytes_per_share: float | Mapping[str, float] | None = None,
@@ -566,6 +607,7 @@ class Movement:
         """
         return make_plan(
             self,
+            one_step=one_step,
             max_concurrent_per_node=max_concurrent_per_node,
             max_bytes_per_s=max_bytes_per_s,
             bytes_per_share=bytes_per_share,
@@ -575,6 +617,8 @@ class Movement:
 
     def __repr__(self) -> str:
         policy = "" if self.policy is None else f", {self.policy!r}"
+        if self.new_policy != self.policy:
+            policy += f", then {self.new_policy!r}"
         return (
             f"<Movement of {self.share:.4%} of the key space in {len(self):,} ranges; "
             f"{self.needed_share:.4%} had to{policy}>"

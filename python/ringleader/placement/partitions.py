@@ -431,6 +431,9 @@ class Partitions(CopyMixin, PlacerLocator):
         ends += np.uint64(2 ** (64 - built.power) - 1)
         return Ranges(self.space, built.nodes, ends, owners)
 
+    def _replicas_in_table(self) -> float:
+        return self._whole().replicas
+
     # --- changes: staged ------------------------------------------------------------------------
 
     def add_node(self, node: str | Node, weight: float = 1.0) -> None:

@@ -13,12 +13,14 @@ among the writers of both its neighbours. So routers in neighbouring phases see 
 Transfers begin when every router writes to both sides, so a write is either on the source before it
 is copied, or sent to the target. Drops begin when no router writes to the old replicas any more, so
 nothing is left behind there.
+
+deaths.py says what changes if a node dies during the move.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Literal, NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Literal, NamedTuple, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -27,9 +29,11 @@ from ringleader import kernels
 from ringleader.containers import Container, recognise
 from ringleader.errors import NodeNotFound, SettingError, nearest
 from ringleader.keys import KeyColumn
+from ringleader.placement import deaths
 from ringleader.placement.change import Change, Positions, Side
 from ringleader.placement.key_ranges import KeyRanges
 from ringleader.placement.owners import NO_NODE
+from ringleader.placement.pieces import Pieces
 from ringleader.placement.transfers import Drop, KeyDrop, KeyTransfer, KeyTransfers, Transfer
 
 Action = Literal["start", "copy", "switch", "drop"]
@@ -54,22 +58,46 @@ class _Schedule(NamedTuple):
 _ALL_IN_STEP_0 = _Schedule(None, np.array([_COPY], np.uint32), np.array([_SWITCH], np.uint32))
 
 
+class _Move(NamedTuple):
+    """What all phases of a move share."""
+
+    change: Change
+    schedule: _Schedule
+    pieces: Pieces | None  # None if the locators have no ranges
+    last: int  # the number of the last phase
+
+    def schedule_in(self, number: int) -> _Schedule:
+        """The schedule that routes in this phase. The first and the last one need no ranges,
+        unless the deaths make it matter when each key switches."""
+        if number in (0, self.last) and not self.change.may_lose_a_side:
+            return _ALL_IN_STEP_0
+        if number < self.last:
+            return self.schedule
+        # In the end, keys that keep their replicas get the new locator's order of them too.
+        ranges, begins, switches = self.schedule
+        return _Schedule(ranges, begins.clip(max=self.last - 2), switches.clip(max=self.last - 1))
+
+
 class Phase(kernels.phases.Router):
     """One phase of a move: where to read and write each key, and what to copy or to delete.
 
     `plan_phases` and `Plan.phases` return all phases in order. A phase never changes, so threads
     may share it. A router is any process that reads or writes keys. It has reached a phase when it
-    uses that phase, and all its requests of earlier phases have ended. Keep two rules:
+    uses that phase, and no node executes its requests of earlier phases any more. Keep two rules:
 
     1. Run the transfers or drops of a phase only when all routers have reached it.
     2. Go on to the next phase only when all routers have reached this one, and all its transfers
        or drops have succeeded.
 
+    A paused router does not notice that it lags, so let the nodes refuse its reads and writes by
+    a fencing token. The guide "Move data" shows how.
+
     You can also go back one phase at a time, waiting for all routers each time, but never from a
     phase whose action is "drop".
 
     Nodes that are `down` are neither readers nor writers, unless all old or all new replicas of the
-    key are down. So no key has an empty list of nodes.
+    key are down. So no key has an empty list of nodes. If a node dies during the move, use
+    `without`.
 
     Attributes:
         number: the index of the phase. Phase 0 routes as the old locator does, and the last phase
@@ -85,13 +113,13 @@ class Phase(kernels.phases.Router):
 
     def __init__(
         self,
-        change: Change,
-        schedule: _Schedule,
+        move: _Move,
         number: int,
         action: Action,
         transfers: Sequence[Transfer | KeyTransfer] = (),
         drops: Sequence[Drop | KeyDrop] = (),
     ) -> None:
+        change, schedule = move.change, move.schedule_in(number)
         ranges = schedule.ranges
         super().__init__(
             number,
@@ -101,43 +129,104 @@ class Phase(kernels.phases.Router):
             None if ranges is None else ranges.int_key,
             change.old.locator.get_nodes,
             change.new.locator.get_nodes,
-            change.wanted,
+            (change.old.wanted, change.new.wanted),
             change.down,
+            dict(change.dead) if change.may_lose_a_side else {},
         )
-        self._change, self._schedule = change, schedule
+        self._move, self._change, self._schedule = move, change, schedule
         self.number, self.action = number, action
         self.transfers, self.drops = transfers, drops
         self.names = change.names
 
+    def without(self, dead: Mapping[str, int]) -> Phase:
+        """Return this phase as it is after some nodes have died for good during the move.
+
+        It has the same number. The dead nodes are neither readers nor writers, and have no
+        transfers or drops. What they were to send comes from other old replicas, so run the
+        transfers of the current phase again. Call this once for each phase, and not for each key.
+
+        **A dead node must never answer again**, because it misses writes. Routers may then learn of
+        its death at different moments.
+
+        A key without a live copy keeps its dead nodes in all phases, so that its requests fail. A
+        key whose new replicas all died before its drop keeps its old ones. See `left_behind`.
+
+        Args:
+            dead: for each dead node, the number of the phase that was announced when you gave the
+                node up. If you go back behind that phase, lower the number with each step.
+
+        Raises:
+            NodeTypeError, SettingTypeError: `dead` does not map names to ints.
+            NodeNotFound: neither locator has one of the nodes.
+            SettingError: the move has no phase of one of the numbers.
+        """
+        move = self._move
+        change = move.change.without(deaths.checked(dead, move.change, move.last))
+        if change.dead == move.change.dead:
+            return self
+        move = move._replace(change=change)
+        if move.pieces is None:
+            return _phases_of_keys(move)[self.number]
+        transfers = cast("Sequence[Transfer]", self.transfers)
+        drops = cast("Sequence[Drop]", self.drops)
+        return Phase(
+            move,
+            self.number,
+            self.action,
+            deaths.transfers_left(transfers, change, move.pieces),
+            deaths.drops_left(drops, change, move.pieces),
+        )
+
+    def left_behind(self, keys: KeyColumn) -> NDArray[np.bool_]:
+        """Return for each key whether the deaths of `without` keep it from its new replicas.
+
+        Such a key has lost all its old replicas before its switch, or all its new ones. That takes
+        as many failed nodes as it has replicas. The new locator will not find its data, so restore
+        it from a backup, or from an old replica that lives. No drop deletes it there.
+
+        Raises:
+            KeyTypeError, KeyRangeError, KeyEncodingError, ColumnError: as `lookup`.
+        """
+        container, change = recognise(keys).rows(), self._change
+        switches = self._schedule.switches[self._labels(container)]
+        only_old, only_new = self._only_sides(container, switches)
+        if only_new.any():
+            only_old |= only_new & change.is_down[change.new.replicas(container)].all(axis=1)
+        return only_old
+
     def lookup_readers(self, keys: KeyColumn) -> NDArray[np.uint32]:
         """Return the `readers` of many keys, as positions in `names`.
 
-        The result has a row for each key and a column for each replica. If nodes are left out
-        because they are down, the row ends with `NO_NODE`.
+        The result has a row for each key, and a column for each replica of the larger policy. A row
+        with fewer readers ends with `NO_NODE`.
 
         Raises:
             KeyTypeError, KeyRangeError, KeyEncodingError, ColumnError: as `lookup`.
         """
         container = recognise(keys).rows()
-        is_switched = self._schedule.switches[self._labels(container)] <= self.number
-        return self._of_either_side(container, is_switched)
+        switches = self._schedule.switches[self._labels(container)]
+        only_old, only_new = self._only_sides(container, switches)
+        return self._of_either_side(container, (switches <= self.number) & ~only_old | only_new)
 
     def lookup_writers(self, keys: KeyColumn) -> NDArray[np.uint32]:
         """Return the `writers` of many keys, as positions in `names`.
 
-        The result has a row for each key and two columns for each replica. A row with fewer writers
-        ends with `NO_NODE`.
+        The result has a row for each key, and a column for each old and each new replica. A row
+        with fewer writers ends with `NO_NODE`.
 
         Raises:
             KeyTypeError, KeyRangeError, KeyEncodingError, ColumnError: as `lookup`.
         """
-        container = recognise(keys).rows()
+        container, change = recognise(keys).rows(), self._change
         labels = self._labels(container)
-        has_moved = self._schedule.switches[labels] < self.number
+        switches = self._schedule.switches[labels]
+        only_old, only_new = self._only_sides(container, switches)
+        has_moved = (switches < self.number) & ~only_old | only_new
+        has_begun = (self._schedule.begins[labels] <= self.number) & ~only_old
         first = self._of_either_side(container, has_moved)
-        writers = np.hstack([first, np.full_like(first, NO_NODE)])
-        rows = np.flatnonzero(~has_moved & (self._schedule.begins[labels] <= self.number))
-        old, new = first[rows], self._live(self._change.new, container.take(rows))
+        writers = _widened(first, change.old.width + change.new.width)
+        rows = np.flatnonzero(has_begun & ~has_moved)
+        old, new = first[rows, : change.old.width], self._live(change.new, container.take(rows))
         for replica in old.T:
             new[new == replica[:, np.newaxis]] = NO_NODE
         writers[rows] = _without_gaps(np.hstack([old, new]))
@@ -146,8 +235,8 @@ class Phase(kernels.phases.Router):
     def outgoing(self, source: str, keys: KeyColumn) -> dict[str, NDArray[np.intp]]:
         """Return what one node sends in this phase: for each target, the indexes into `keys`.
 
-        This gives what `select` gives for all transfers of the node. Use it for locators without
-        ranges, where a node has a transfer to every other node.
+        This gives what `select` gives for all transfers of the node, so you need to read the node's
+        keys only once. You can pass one batch of them at a time.
 
         Raises:
             NodeNotFound: neither locator has a node `source`.
@@ -168,11 +257,22 @@ class Phase(kernels.phases.Router):
         ranges = self._schedule.ranges
         return np.zeros(len(keys.keys), np.uint32) if ranges is None else ranges.labels(keys)
 
+    def _only_sides(
+        self, keys: Container, switches: NDArray[np.uint32]
+    ) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
+        change = self._change
+        if not change.may_lose_a_side:
+            return np.zeros(len(switches), np.bool_), np.zeros(len(switches), np.bool_)
+        old, new = change.old.replicas(keys), change.new.replicas(keys)
+        return deaths.only_sides(change, old, new, switches)
+
     def _of_either_side(self, keys: Container, is_new: NDArray[np.bool_]) -> Positions:
+        old, new = self._change.old, self._change.new
+        width = max(old.width, new.width)
         if is_new.all():
-            return self._live(self._change.new, keys)
-        replicas, rows = self._live(self._change.old, keys), np.flatnonzero(is_new)
-        replicas[rows] = self._live(self._change.new, keys.take(rows))
+            return _widened(self._live(new, keys), width)
+        replicas, rows = _widened(self._live(old, keys), width), np.flatnonzero(is_new)
+        replicas[rows] = _widened(self._live(new, keys.take(rows)), width)
         return replicas
 
     def _live(self, side: Side, keys: Container) -> Positions:
@@ -195,48 +295,51 @@ def _without_gaps(rows: Positions) -> Positions:
     return np.take_along_axis(rows, (rows == NO_NODE).argsort(axis=1, kind="stable"), axis=1)
 
 
-def _series(change: Change, schedule: _Schedule, steps: Sequence[_Work]) -> tuple[Phase, ...]:
-    phases = [Phase(change, _ALL_IN_STEP_0, 0, "start")]
+def _widened(rows: Positions, width: int) -> Positions:
+    """Fill the rows up with `NO_NODE`."""
+    if rows.shape[1] == width:
+        return rows
+    return np.hstack([rows, np.full((len(rows), width - rows.shape[1]), NO_NODE, np.uint32)])
+
+
+def _series(move: _Move, steps: Sequence[_Work]) -> tuple[Phase, ...]:
+    phases = [Phase(move, 0, "start")]
     for step, (transfers, drops) in enumerate(steps):
         before = step * _PER_STEP
-        possible = tuple(drop for drop in drops if drop.node not in change.down)
-        # In the end, keys that keep their replicas get the new locator's order of them too.
-        afterwards = _ALL_IN_STEP_0 if step == len(steps) - 1 else schedule
+        possible = tuple(drop for drop in drops if drop.node not in move.change.down)
         phases += [
-            Phase(change, schedule, before + _COPY, "copy", transfers=transfers),
-            Phase(change, schedule, before + _SWITCH, "switch"),
-            Phase(change, afterwards, before + _DROP, "drop", drops=possible),
+            Phase(move, before + _COPY, "copy", transfers=transfers),
+            Phase(move, before + _SWITCH, "switch"),
+            Phase(move, before + _DROP, "drop", drops=possible),
         ]
     return tuple(phases)
 
 
+def _phases_of_keys(move: _Move) -> tuple[Phase, ...]:
+    drops = [KeyDrop(move.change, name) for name in sorted(move.change.old.locator.names)]
+    return _series(move, [(KeyTransfers(move.change), drops)])
+
+
 def of_keys(change: Change) -> tuple[Phase, ...]:
-    """The phases of a move without ranges, which has a single step."""
-    drops = [KeyDrop(change, name) for name in sorted(change.old.locator.names)]
-    return _series(change, _ALL_IN_STEP_0, [(KeyTransfers(change), drops)])
+    """The phases of a move without ranges, which has a single step.
 
-
-def _ranges_in(transfers: Sequence[Transfer], ends: NDArray[np.uint64]) -> NDArray[np.intp]:
-    """The indexes of the ranges, which have these ascending ends, that make up the transfers."""
-    firsts = ends.searchsorted(np.concatenate([it.starts for it in transfers]), "right")
-    beyond = ends.searchsorted(np.concatenate([it.ends for it in transfers]), "right")
-    counts = (beyond - firsts - 1) % len(ends) + 1  # the circle wraps around
-    before = counts.cumsum() - counts
-    indexes: NDArray[np.intp] = np.repeat(firsts - before, counts) + np.arange(counts.sum())
-    return indexes % len(ends)
+    Raises:
+        The errors of `Change.check`.
+    """
+    change.check()
+    return _phases_of_keys(_Move(change, _ALL_IN_STEP_0, None, _DROP))
 
 
 def of_ranges(
-    change: Change,
-    steps: Sequence[tuple[Sequence[Transfer], Sequence[Drop]]],
-    starts: NDArray[np.uint64],
-    ends: NDArray[np.uint64],
+    change: Change, steps: Sequence[tuple[Sequence[Transfer], Sequence[Drop]]], pieces: Pieces
 ) -> tuple[Phase, ...]:
-    """The phases of a plan. All keys in one of the ranges (start, end] move in the same way.
+    """The phases of a plan.
 
     Raises:
         SettingError: a node that is down would have to receive data.
+        The errors of `Change.check`.
     """
+    change.check()
     targets = {transfer.target for transfers, _ in steps for transfer in transfers}
     if blocked := sorted(targets & change.down):
         raise SettingError(
@@ -244,20 +347,24 @@ def of_ranges(
             "the new locator, or move the data when it is back"
         )
     steps = steps or [((), ())]
-    if len(ends) == 0:
-        return _series(change, _ALL_IN_STEP_0, steps)
-    order = ends.argsort()
-    starts, ends = starts[order], ends[order]
+    schedule = _schedule_of(change, steps, pieces) if len(pieces) else _ALL_IN_STEP_0
+    return _series(_Move(change, schedule, pieces, len(steps) * _PER_STEP), steps)
+
+
+def _schedule_of(
+    change: Change, steps: Sequence[tuple[Sequence[Transfer], Sequence[Drop]]], pieces: Pieces
+) -> _Schedule:
     # A lost range gets no copy. It moves in the last step, which leaves time to restore it.
-    first = np.full(len(ends), len(steps) - 1, np.int64)
+    first = np.full(len(pieces), len(steps) - 1, np.int64)
     last = first.copy()
-    for step, (transfers, _) in enumerate(steps):
-        if transfers:
-            copied = _ranges_in(transfers, ends)
-            first[copied], last[copied] = np.minimum(first[copied], step), step
+    for step, (transfers, drops) in enumerate(steps):
+        # With fewer replicas, a range may have a drop and no copy.
+        if transfers or drops:
+            moving = pieces.of([*transfers, *drops])
+            first[moving], last[moving] = np.minimum(first[moving], step), step
     # Ranges with the same first and last step share a label.
     spans, labels = np.unique(first * len(steps) + last, return_inverse=True)
     begins = np.append(_NEVER, spans // len(steps) * _PER_STEP + _COPY).astype(np.uint32)
     switches = np.append(_NEVER, spans % len(steps) * _PER_STEP + _SWITCH).astype(np.uint32)
-    ranges = KeyRanges(change.old.locator, starts, ends, labels + 1)
-    return _series(change, _Schedule(ranges, begins, switches), steps)
+    ranges = KeyRanges(change.old.locator, pieces.starts, pieces.ends, labels + 1)
+    return _Schedule(ranges, begins, switches)

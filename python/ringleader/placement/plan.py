@@ -33,6 +33,7 @@ from ringleader.forks import cached_property
 from ringleader.placement.change import Change
 from ringleader.placement.node import Node
 from ringleader.placement.phases import Phase, of_ranges
+from ringleader.placement.pieces import Pieces
 from ringleader.placement.ranges import CIRCLE, Space, exact_sums, joined, lengths_of
 from ringleader.placement.topology import Replicas
 from ringleader.placement.transfers import Drop as Drop
@@ -61,6 +62,8 @@ class MovedPieces(Protocol):
 
     @property
     def _change(self) -> Change: ...
+    @property
+    def _pieces(self) -> Pieces: ...
     @property
     def before(self) -> tuple[int, ...]: ...
     @property
@@ -123,9 +126,9 @@ class Plan(Generic[MovementT]):
     """A movement that is divided into steps, as `Movement.plan` returns it.
 
     A node copies only what it holds at that time. A range is dropped only after all its new nodes
-    have it. No node has more than `max_concurrent_per_node` transfers out, or in, at a time. The
-    same movement and settings give the same plan. Times assume that data is spread evenly over the
-    hashes, and that each node sends and receives at `max_bytes_per_s`.
+    have it. Without `one_step`, no node has more than `max_concurrent_per_node` transfers out, or
+    in, at a time. The same movement and settings give the same plan. Times assume that data is
+    spread evenly over the hashes, and that each node sends and receives at `max_bytes_per_s`.
 
     Attributes:
         movement: the planned `Movement`.
@@ -160,11 +163,14 @@ class Plan(Generic[MovementT]):
         steps has the phases of one empty step.
 
         Raises:
-            SettingError: a node that is down would have to receive data.
+            SettingError: a node that is down would have to receive data, or could become the only
+                replica of a key.
+            PolicyError: two `Partitions` differ in their number of replicas, and the movement has
+                no `new_policy`.
         """
         movement = self.movement
         work = [(step.transfers, step.drops) for step in self.steps]
-        return of_ranges(movement._change, work, movement.piece_starts, movement.piece_ends)
+        return of_ranges(movement._change, work, movement._pieces)
 
     def __getstate__(self) -> dict[str, object]:
         return {name: value for name, value in vars(self).items() if name != "phases"}
@@ -185,15 +191,14 @@ class Plan(Generic[MovementT]):
             strict=True,
         )
         policy = movement.policy
+        new_policy = getattr(movement, "new_policy", policy)  # a user's own class may have none
         return {
             "format": FORMAT,
             "version": VERSION,
             "space": {"name": movement.space.name, "hash": movement.space.hash,
                       "bits": movement.space.bits},
-            "policy": None if policy is None else {
-                "replicas": policy.total if policy.by_dc is None else dict(policy.by_dc),
-                "spread": policy.spread,
-            },
+            "policy": _told_policy(policy),
+            **({} if new_policy == policy else {"new_policy": _told_policy(new_policy)}),
             "share_moved": movement.share,
             "share_needed": movement.needed_share,
             "share_ideal": movement.ideal_share,
@@ -254,6 +259,13 @@ class Plan(Generic[MovementT]):
     def __repr__(self) -> str:
         took = "" if self.seconds is None else f", {self.seconds:.1f} s"
         return f"<Plan of {len(self.steps)} steps, {self.transfer_count} transfers{took}>"
+
+
+def _told_policy(policy: Replicas | None) -> dict[str, object] | None:
+    if policy is None:
+        return None
+    replicas = policy.total if policy.by_dc is None else dict(policy.by_dc)
+    return {"replicas": replicas, "spread": policy.spread}
 
 
 def _told(starts: NDArray[np.uint64], ends: NDArray[np.uint64]) -> list[list[str]]:
@@ -355,6 +367,7 @@ def _links(movement: MovedPieces, given: object) -> dict[tuple[str, str], float]
 def make_plan(
     movement: MovementT,
     *,
+    one_step: bool = False,
     max_concurrent_per_node: int = 1,
     max_bytes_per_s: float | None = None,
     bytes_per_share: float | Mapping[str, float] | None = None,
@@ -364,6 +377,8 @@ def make_plan(
     """Split a movement into steps.
 
     Args:
+        one_step: put all transfers into one step, so that the move has four phases. Each node then
+            needs room for its old and its new data. You decide how many transfers run at a time.
         max_concurrent_per_node: a node's limit of concurrent transfers, in each direction.
         max_bytes_per_s: a node's bandwidth, in each direction.
         bytes_per_share: the size of one replica of the whole key space. For unevenly spread data,
@@ -383,6 +398,13 @@ def make_plan(
     if not 1 <= concurrent < 2**32:
         raise SettingError(
             f"max_concurrent_per_node={concurrent}: a node needs at least 1 transfer at a time"
+        )
+    if not isinstance(one_step, bool | np.bool_):
+        raise SettingTypeError(f"one_step must be True or False, not {type(one_step).__name__}")
+    if one_step and (concurrent != 1 or max_bytes_per_transfer is not None):
+        raise SettingError(
+            "max_concurrent_per_node and max_bytes_per_transfer divide a move into steps, so they "
+            "cannot be combined with one_step"
         )
     rate = None if max_bytes_per_s is None else _rate("max_bytes_per_s", max_bytes_per_s)
     densities = _densities(movement, bytes_per_share)
@@ -425,7 +447,7 @@ def make_plan(
         link_costs[order],
         len(movement.nodes),
         len(lanes.rates),
-        concurrent,
+        max(1, len(order)) if one_step else concurrent,
     )
     timed = sizes is not None and rate is not None
     busy = lanes.busiest(costs, link_costs, steps, step_count)
@@ -476,6 +498,7 @@ def make_plan(
             "bytes_per_share": bytes_per_share,
             "link_bytes_per_s": links or None,
             "max_bytes_per_transfer": piece_max,
+            **({"one_step": True} if one_step else {}),
         },
     )
 

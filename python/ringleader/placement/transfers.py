@@ -173,6 +173,8 @@ class KeyDrop(_Selecting):
         change, node = self._change, self._change.positions[self.node]
         is_elsewhere = np.ones(len(keys.keys), np.bool_)
         is_elsewhere[change.new.rows_on(node, keys)] = False
+        if change.may_lose_a_side:  # the last live copy of a key stays
+            is_elsewhere &= ~change.is_down[change.new.replicas(keys)].all(axis=1)
         rows = np.flatnonzero(is_elsewhere)
         return rows[change.old.rows_on(node, keys.take(rows))]
 
@@ -181,7 +183,7 @@ class KeyDrop(_Selecting):
 
 
 class KeyTransfers(Sequence[KeyTransfer]):
-    """A transfer from each old node that is not down to each other new node.
+    """A transfer from each old node that is not down to each other new node that is not dead.
 
     Without ranges, only the keys can tell which pairs of nodes have work. A thousand nodes make a
     million pairs, so each transfer is made when it is asked for.
@@ -190,7 +192,7 @@ class KeyTransfers(Sequence[KeyTransfer]):
     def __init__(self, change: Change) -> None:
         self._change = change
         self._sources = sorted(set(change.old.locator.names) - change.down)
-        self._targets = sorted(change.new.locator.names)
+        self._targets = sorted(set(change.new.locator.names).difference(change.dead))
         self._as_target = {name: at for at, name in enumerate(self._targets)}
         counts = [len(self._targets) - (name in self._as_target) for name in self._sources]
         self._firsts = np.cumsum([0, *counts])
@@ -222,7 +224,12 @@ class KeyTransfers(Sequence[KeyTransfer]):
         order = targets.argsort(kind="stable")
         found, firsts = np.unique(targets[order], return_index=True)
         batches = np.split(rows[order], firsts)[1:]
-        return {change.names[at]: batch for at, batch in zip(found.tolist(), batches, strict=True)}
+        names = [change.names[at] for at in found.tolist()]
+        return {
+            name: batch
+            for name, batch in zip(names, batches, strict=True)
+            if name not in change.dead
+        }
 
     def __repr__(self) -> str:
         return f"<{len(self):,} transfers between all pairs of nodes>"

@@ -18,6 +18,7 @@ from ringleader.cli.words import PATH
 from ringleader.errors import OutputExists, SettingError
 from ringleader.placement import Movement, Phase, Plan, load_locator
 from ringleader.placement.ranges import CIRCLE
+from ringleader.placement.topology import SPREADS, Replicas
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -40,10 +41,27 @@ def _names(text: str | None) -> list[str]:
     return [] if text is None else [part.strip() for part in text.split(",")]
 
 
+def _new_replicas(
+    policy: str | None, spread: str | None, new_policy: str | None, new_spread: str | None
+) -> Replicas | None:
+    """Parse the policy of the new ring. Return None if no option names one."""
+    if new_policy is None and new_spread is None:
+        return None
+    if policy is None:
+        raise SettingError("--new-policy and --new-spread need --policy, the replicas in OLD")
+    return parsed_policy(policy if new_policy is None else new_policy, new_spread or spread)
+
+
 @click.command()
 @click.argument("old", type=PATH)
 @click.argument("new", type=PATH)
 @policy_options
+@click.option(
+    "--new-policy", metavar="REPLICAS", help="Number of replicas in NEW, if it is not --policy."
+)
+@click.option(
+    "--new-spread", type=click.Choice(SPREADS), help="Spread in NEW, if it is not --spread."
+)
 @click.option(
     "--down", metavar="NAMES", help="Nodes in OLD that are down: nothing is copied from them."
 )
@@ -63,15 +81,21 @@ def _names(text: str | None) -> list[str]:
     help="Rate from one datacenter to another, such as eu:us=50MB/s.",
 )
 @click.option(
+    "--one-step", is_flag=True, help="Copy everything in one step, which gives four phases."
+)
+@click.option(
     "--concurrent",
-    default=2,
-    show_default=True,
+    type=int,
     metavar="N",
-    help="Simultaneous transfers to a node, and from a node.",
+    help="Simultaneous transfers to a node, and from a node.  "
+    "[default: 2; with --phases 1, as in plan_phases]",
 )
 @click.option("--piece", metavar="SIZE", help="Maximum size of a transfer; larger ones are split.")
 @click.option(
-    "--phases", is_flag=True, help="Also show the phases in which a running service moves the data."
+    "--phases",
+    is_flag=True,
+    help="Also show the phases in which a running service moves the data, and the call of "
+    "plan_phases that gives them.",
 )
 @json_file_option
 @click.option(
@@ -83,11 +107,14 @@ def plan(
     new: str,
     policy: str | None,
     spread: str | None,
+    new_policy: str | None,
+    new_spread: str | None,
     down: str | None,
     size: str | None,
     rate: str | None,
     links: Sequence[str],
-    concurrent: int,
+    one_step: bool,
+    concurrent: int | None,
     piece: str | None,
     phases: bool,
     json_path: str | None,
@@ -100,6 +127,11 @@ def plan(
     copies of any data. With --bytes and --rate, also shows how long the steps take.
     """
     replicas = parsed_policy(policy, spread)
+    new_replicas = _new_replicas(policy, spread, new_policy, new_spread)
+    if one_step and (concurrent is not None or piece is not None):
+        raise SettingError("--concurrent and --piece divide a move into steps; omit --one-step")
+    if concurrent is None:
+        concurrent = 1 if phases or one_step else 2
     given_links = dict(map(_link, links))
     amounts: dict[str, Any] = {
         "bytes_per_share": None if size is None else parse_bytes("--bytes", size),
@@ -120,19 +152,24 @@ def plan(
         raise OutputExists(f"{json_path} exists; use --force to replace it")
     with working("comparing the rings") as bar:
         movement = noted(load_locator(old)).diff(
-            noted(load_locator(new)), replicas, down=_names(down)
+            noted(load_locator(new)), replicas, new_policy=new_replicas, down=_names(down)
         )
         bar.words = "planning the steps"
         made = movement.plan(
-            max_concurrent_per_node=concurrent, link_bytes_per_s=given_links or None, **amounts
+            one_step=one_step,
+            max_concurrent_per_node=concurrent,
+            link_bytes_per_s=given_links or None,
+            **amounts,
         )
-        shown_phases = made.phases if phases and movement else ()
+        shown_phases = made.phases if phases else ()
     if json_path == "-":
         click.echo(made.to_json(indent=2))
     else:
         _print(made, old, new)
         if shown_phases:
             _print_phases(shown_phases)
+            click.echo("\nRouters get the same phases from this call:")
+            click.echo(_call(made, old, new, new_replicas))
         if json_path is not None:
             from ringleader.cli.files.atomic import replacing
 
@@ -332,6 +369,19 @@ def _print_steps(out: Console, plan: Plan[Movement]) -> None:
     else:
         line += "; for the duration, add --rate"
     out.print(line)
+
+
+def _call(plan: Plan[Movement], old: str, new: str, new_policy: Replicas | None) -> str:
+    """The Python call that gives the plan's phases. Sizes and rates change the steps too."""
+    movement = plan.movement
+    arguments = [f"load_locator({old!r})", f"load_locator({new!r})"]
+    if movement.policy is not None:
+        arguments.append(repr(movement.policy))
+    named = {"new_policy": new_policy, "down": sorted(movement.down) or None, **plan.settings}
+    if named.get("one_step"):
+        del named["max_concurrent_per_node"]
+    arguments += [f"{name}={value!r}" for name, value in named.items() if value is not None]
+    return "\n".join(["plan_phases(", *(f"    {argument}," for argument in arguments), ")"])
 
 
 def _task(phase: Phase) -> tuple[str, str]:
