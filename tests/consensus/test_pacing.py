@@ -372,6 +372,25 @@ def test_replicas_share_one_budget_for_each_turn() -> None:
     assert done[10:] == [0]
 
 
+def test_a_backlog_gets_as_much_time_as_the_other_work_but_not_as_an_idle_loop() -> None:
+    class Loop(list[Callable[[], None]]):
+        call_soon = list.append
+
+    def now_s() -> float:
+        return (others_ms + len(done)) / 1000
+
+    loop, done, others_ms = Loop(), [], 0.0
+    thread = SYSTEM.executor("snapshots")
+    pacer = LoopPacer(loop, lambda call: call(), lambda: None, now_s, thread, 0.1005)
+    others_ms += 60_000
+    for _ in range(1000):
+        pacer.soon(lambda: done.append(None))
+    for rest_ms, count in ((0.5, 6), (39.5, 40), (1.5, 2), (60_000, 101)):
+        others_ms, before = others_ms + rest_ms, len(done)
+        loop.pop()()
+        assert len(done) - before == count
+
+
 @pytest.mark.ci
 @pytest.mark.skipif(
     sys.platform != "linux" or "_reference" in Log.__module__, reason="needs remapped pages"

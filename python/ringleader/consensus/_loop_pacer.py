@@ -21,15 +21,16 @@ class LoopPacer:
 
     It implements `consensus.pacing.Pacer` on an asyncio event loop. Replicas with queued work take
     turns, each for one short piece of it. In each iteration, they together get as much time as all
-    other work took in the previous iteration, up to a budget of `REPLICAS_TURN_S`. A write needs
-    several iterations, so a snapshot restore that used the whole budget of each would multiply its
-    latency.
+    other work took in the previous iteration. With less, committed entries would pile up while the
+    loop is busy. With more, a snapshot restore would multiply the latency of a write, which needs
+    several iterations.
 
     Args:
         run: runs a call as an event of the node. It must not raise.
         flush: sends the disk writes and messages that such a call has produced.
         now_s: the clock that measures the budget.
         thread: serializes snapshots.
+        waiting_s_max: the most time that queued work gets in one iteration.
     """
 
     #: The types of messages that take long to handle.
@@ -42,6 +43,7 @@ class LoopPacer:
         flush: Callable[[], None],
         now_s: Callable[[], float],
         thread: Executor,
+        waiting_s_max: float = REPLICAS_TURN_S,
     ) -> None:
         self._loop = loop
         self._run = run
@@ -49,7 +51,9 @@ class LoopPacer:
         self._now_s = now_s
         #: The end of this turn's budget. Unless it is None, `_next_turn` is scheduled.
         self._until_s: float | None = None
+        #: The time from which the loop has done other work than the queued one.
         self._served_s = -math.inf
+        self._waiting_s_max = waiting_s_max
         self._waiting: deque[Callable[[], None]] = deque()
         self._thread = thread
         #: The callbacks of the reads that have no answer yet.
@@ -59,10 +63,13 @@ class LoopPacer:
     def has_time(self) -> bool:
         """Return whether replicas may still do long work in this iteration of the event loop.
 
-        Such work, like applying entries or restoring a snapshot, gets `REPLICAS_TURN_S` in total.
+        Such work, like applying entries, is done at once for `REPLICAS_TURN_S`, and then queued.
         """
         if self._until_s is None:
-            self._until_s = self._now_s() + REPLICAS_TURN_S
+            now_s = self._now_s()
+            self._until_s = now_s + REPLICAS_TURN_S
+            if self._served_s < now_s - REPLICAS_TURN_S:  # the loop may have been idle since
+                self._served_s = now_s - REPLICAS_TURN_S
             self._loop.call_soon(self._next_turn)
             return True
         return self._now_s() < self._until_s
@@ -108,8 +115,10 @@ class LoopPacer:
         self._served_s = self._now_s()
 
     def _serve(self, now_s: float) -> None:
-        until_s = now_s + max(now_s - self._served_s, REPLICAS_WAITING_S_MIN)
-        while self._waiting and not self._closed and self.has_time() and self._now_s() < until_s:
+        other_s = max(now_s - self._served_s, REPLICAS_WAITING_S_MIN)
+        until_s = now_s + min(other_s, self._waiting_s_max)
+        self.has_time()  # this schedules the next turn
+        while self._waiting and not self._closed and self._now_s() < until_s:
             self._run(self._waiting.popleft())
             self._flush()
 

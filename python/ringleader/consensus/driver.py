@@ -790,6 +790,10 @@ class Driver:
             self._sequence += 1
             heapq.heappush(self._reads_ready, (read.index, self._sequence, asked, done))
 
+    def _restart_timeouts(self) -> None:
+        """Let no proposal or read time out during the next `patience_ticks`."""
+        self._timeouts_due = self.core.now + self.patience_ticks
+
     def _time_out_requests(self) -> None:
         now = self.core.now
         self._timeouts_due = now + self.patience_ticks

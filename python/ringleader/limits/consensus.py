@@ -97,6 +97,8 @@ DURABLE_LOG_READS_MAX: Final = 20
 REPLICAS_TURN_S: Final = 0.005
 #: The least time that deferred work of replicas gets in a turn that has little else to do.
 REPLICAS_WAITING_S_MIN: Final = 0.0003
+#: The most that it gets in a node's turn. A pause of the process looks like other work.
+REPLICAS_WAITING_S_MAX: Final = 0.25
 #: One slice of a backlog of committed entries. A single entry may be larger.
 APPLY_SLICE_BYTES: Final = 2**16
 APPLY_SLICE_ENTRIES: Final = 16

@@ -135,6 +135,9 @@ SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
 OVERLOAD_TARGET_S: Final = 0.5
 OVERLOAD_INTERVAL_S: Final = 1.0
 OVERLOAD_RATIO: Final = 1.1
+#: A shard's progress restarts the timeout of its commands once this part of it has passed. So a
+#: shard that keeps up costs no notices (`routing/busy_notices.py`).
+TIMEOUT_RESTART_PART: Final = 0.2
 #: So many bytes in flight are never a shard's load, however long their commit takes.
 SHARD_LIGHT_BYTES: Final = 2**18
 #: The status names a shard for this long after an overload, and once a script has run this long.

@@ -25,6 +25,7 @@ from ringleader.limits import (
     DISK_SILENT_S,
     PEER_PING_SECONDS,
     POLL_PERIOD_S,
+    REPLICAS_WAITING_S_MAX,
     ROUND_TRIP_PERIOD_S,
 )
 from ringleader.runtime import agent_host, founding, log_retention
@@ -227,7 +228,12 @@ class Runtime:
             config, logger, self.router, self.peers, self.wake, self.services.leader_changed
         )
         self.pacer = LoopPacer(
-            self.loop, turn.attempt, self.wake, host.budget_s, host.executor("snapshots")
+            self.loop,
+            turn.attempt,
+            self.wake,
+            host.budget_s,
+            host.executor("snapshots"),
+            REPLICAS_WAITING_S_MAX,
         )
         recorded = identity.log_incarnation(directory)
         self.disk = host.open_log(directory / "log", self._on_sync)
@@ -484,7 +490,7 @@ class Runtime:
                 continue
             replica.poll(expires=False)
             replica.time_out_commands(self.router.timeout_s)
-            is_behind = replica.is_busy or replica.is_overloaded
+            is_behind = replica.is_busy or replica.is_catching_up or replica.is_overloaded
             if is_behind and self.level.active >= features.LONG_SCRIPTS:
                 self.router.busy_notices.send(replica.number)
             replica.report_reads()

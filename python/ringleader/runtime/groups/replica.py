@@ -19,7 +19,8 @@ guarantees:
     ago (`stale_reads.py`).
  7. No command waits here for longer than the timeout given to `time_out_commands`, plus two of the
     intervals between its calls. That time begins again when a command stops waiting for a lock,
-    and for as long as the replica `is_busy` with a script.
+    and for as long as the replica `is_busy` with a script. A leader of the store also restarts it
+    if it applies entries after a command has used up `TIMEOUT_RESTART_PART` of it.
  8. A command is executed only by a machine of the `generation` that it was routed by. Otherwise it
     is refused.
  9. If the machine `is_chained`, a batch takes effect only directly after the one that its leader
@@ -67,6 +68,7 @@ from ringleader.limits import (
     SHARD_LIGHT_BYTES,
     SHARD_QUEUE_COMMANDS_MAX,
     SHARD_QUICK_READ_BYTES,
+    TIMEOUT_RESTART_PART,
 )
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir.replica_ids import node_of
@@ -235,6 +237,8 @@ class Replica:
         reader: answers GETs under the lease.
         stale: answers READONLY reads.
         frozen_until_s: nothing is proposed before this time, so that a backup finds the log still.
+        is_catching_up: whether the last `time_out_commands` has restarted the commands' timeout,
+            because they have waited although entries are being applied.
     """
 
     def __init__(
@@ -302,8 +306,11 @@ class Replica:
         self.chain = Chain(driver, machine)
         #: The sequence number of the last command with an attachment, which must be rewritten.
         self._last_attached = 0
-        #: When the last rewriting began, and when `is_busy` was last found true.
+        #: When the last rewriting began, and when the commands' timeout last began again.
         self._rewriting_since_s = self._busy_s = -math.inf
+        self.is_catching_up = False
+        #: The last applied entry at the last call of `time_out_commands`.
+        self._polled_applied = 0
         #: The id of the last entry before that rewriting.
         self._rewriting_after = b""
         self._offer = Offer()
@@ -1257,7 +1264,8 @@ class Replica:
         old_s = now_s - timeout_s
         if self.holds.garbage:
             self.holds.sweep()
-        if self.is_busy:
+        self._watch_progress(now_s, timeout_s)
+        if self.is_busy or self.is_catching_up:
             self._busy_s = now_s
         may_be_late = self._busy_s < old_s
         if self.holds.count:
@@ -1274,6 +1282,19 @@ class Replica:
         if self.stale.waiting:
             self.stale.probe(now_s)  # the last one may have been lost, or refused before the read
             self.stale.time_out(now_s, timeout_s)
+
+    def _watch_progress(self, now_s: float, timeout_s: float) -> None:
+        """Update `is_catching_up`, and if it holds, restart the driver's own timeout too."""
+        before, self._polled_applied = self._polled_applied, self.core.last_applied
+        since_s = max(self._arrivals.of(self.settled + 1, now_s), self._busy_s)
+        self.is_catching_up = (
+            self._polled_applied > before
+            and now_s - since_s > timeout_s * TIMEOUT_RESTART_PART > 0
+            and self.leads
+            and self.machine.no_op is not None
+        )
+        if self.is_catching_up:
+            self.driver._restart_timeouts()
 
     def _time_out_held(self, now_s: float, timeout_s: float, may_be_late: bool) -> None:
         """Fail the held commands that are overdue, or have all refused if they cannot run here."""

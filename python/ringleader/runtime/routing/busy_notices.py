@@ -1,10 +1,12 @@
-"""Keeps commands from timing out while their shard's leader runs a long script.
+"""Keeps commands from timing out while their shard's leader works on earlier ones.
 
-The leader sends `SHARD.BUSY shard leader` to all nodes at each poll. The timeouts of their commands
-for that shard then begin again. If the leader fails, the notices end, and the commands have their
-whole timeout to find the next one.
+During a long script, the leader sends `SHARD.BUSY shard leader` to all nodes at each poll. The
+timeouts of their commands for that shard then begin again. If the leader fails, the notices end,
+and the commands have their whole timeout to find the next one.
 
-An overloaded leader sends them too, and a node gets them while its responses wait for a slow link.
+A leader that is overloaded, or applies a long queue, sends them too. A node also gets them while
+its responses wait for a slow link. Requests that wait for such a link are unknown to the leader, so
+their node takes the late success of an earlier write as a notice.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ import math
 from collections.abc import Callable, Iterable
 from typing import Final, final
 
+from ringleader.limits import TIMEOUT_RESTART_PART
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.peers.calls import Responder
@@ -56,10 +59,23 @@ class BusyNotices:
                 name, PeerRequest(0, NO_SHARD, "read", args, _BUDGET_MS), ignore, number
             )
 
+    def note_successes(self, timeout_s: float, successes: dict[int, tuple[str, float]]) -> None:
+        """Restart the timeouts of the shards whose forwarded writes succeed late.
+
+        `successes` has the leader and the deadline of the last such write of each shard.
+        """
+        late_s = self._now_s() - timeout_s * TIMEOUT_RESTART_PART
+        for number, (leader, deadline_s) in successes.items():
+            if max(deadline_s - timeout_s, self.last_s((number,))) < late_s:
+                self._restart(timeout_s, number, leader)
+
+    def _restart(self, timeout_s: float, number: int, leader: str) -> None:
+        self._busy_s[number] = self._now_s()
+        self._peers.prolong(leader, number, timeout_s)
+
     def serve(self, timeout_s: float, request: PeerRequest, respond: Responder) -> None:
         """Note another node's notice, and let the requests to it wait for `timeout_s` from now."""
         match request.args:
             case [_, digits, leader] if len(digits) < 5 and digits.isdigit():
-                self._busy_s[int(digits)] = self._now_s()
-                self._peers.prolong(leader.decode(errors="replace"), int(digits), timeout_s)
+                self._restart(timeout_s, int(digits), leader.decode(errors="replace"))
         respond(PeerResponse(request.id, "done", replies.pack(None)))

@@ -42,6 +42,7 @@ class PendingRouter(Protocol):
     pipelined_count: int
     relay: StreamRelay
     scheduler: Scheduler
+    successes: dict[int, tuple[str, float]]
     timeout_s: float
     uncertain: int
 
@@ -135,6 +136,8 @@ class PendingCommand:
                 if is_array and type(self.waiter) is not DirectWaiter:
                     router.scheduler.add(self._collect(reply))
                     return
+            if self.command.is_write and type(reply) is not ReplyError:
+                router.successes[self.number] = peer, self.deadline_s
             self.waiter.resolve(reply)
         elif status in ("refused", "unsent"):
             router.leaders.learn_refusal(self.number, response.leader)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ringleader.errors import FormatError
+from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.replica import Args
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.runtime.peers.codec import PeerResponse
@@ -50,6 +51,8 @@ class PendingPipeline(PendingCommand):
                 response = PeerResponse(0, "unknown")
         if not answers:
             failed = dict.fromkeys(range(count), response)
+        elif type(answers[0]) is not ReplyError and 0 not in failed:
+            self.router.successes[self.number] = peer, self.deadline_s
         pipelines.deliver(self.waiters, answers, failed)
         for at, outcome in failed.items():
             self._single(at).settle(peer, outcome, has_others)

@@ -159,6 +159,9 @@ class Router:
         self.nearest = nearest.NearestReads(leaders, commands, self.relay.pack)
         self.leader_calls = LeaderCalls(leaders)
         self.busy_notices = busy_notices.BusyNotices(name, peers, clock.now_s)
+        #: For each shard, the leader and the deadline of the last forwarded write that has
+        #: succeeded since the last tick.
+        self.successes: dict[int, tuple[str, float]] = {}
         self._refresher = freshness.Refresher(leaders)
         rules: Any = commands.REQUEST_RULES
         self.requests = Requests(self, rules, wake)
@@ -529,7 +532,7 @@ class Router:
         self._parking.add(pending)
 
     def prolonged(self, deadline_s: float, numbers: Iterable[int]) -> float:
-        """Return the deadline of a command for these shards, allowing for their long scripts."""
+        """Return the deadline of a command for these shards, allowing for their earlier work."""
         if deadline_s <= self._given_up_s:
             return deadline_s
         return max(deadline_s, self.busy_notices.last_s(numbers) + self.timeout_s)
@@ -569,13 +572,16 @@ class Router:
     def needs_ticks(self) -> bool:
         """Whether any command, split or watcher waits for something that `tick` checks."""
         waiting = self._parked or self._splits.draining or self.follower_watchers
-        return bool(waiting) or any(self.in_flight.values())
+        return bool(waiting or self.successes) or any(self.in_flight.values())
 
     def tick(self) -> None:
         """Retry or time out commands that await a leader, finish splits, and call the watchers."""
         now_s = self.clock.now_s()
         self._tick_gap_s, self._ticked_s = now_s - self._ticked_s, now_s
         self.forwarder.give_up_silent()
+        if self.successes:
+            self.busy_notices.note_successes(self.timeout_s, self.successes)
+            self.successes.clear()
         if self._splits.draining:
             self._finish_splits()
         if self._parked:

@@ -227,3 +227,14 @@ def test_wait_counts_only_a_quorum_if_another_node_leads_a_participant() -> None
         group.until(group.is_clean, 30)
         counts.append(group["a"].waits.execute(origin, 2, 0, Answer()))
     assert counts == [2, 0]
+
+
+def test_a_busy_participant_does_not_prolong_the_wait_for_one_without_a_leader() -> None:
+    group = TransactionGroup(hosts=(NAMES, ("b",), NAMES))
+    group.kill("b")
+    group.tick(50)
+    answer = group.count("a", 0, 1)
+    for _ in range(110):
+        group["a"].router.busy_notices.send(0)
+        group.tick()
+    assert answer[0].text.startswith("CLUSTERDOWN")

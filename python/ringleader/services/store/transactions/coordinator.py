@@ -281,8 +281,9 @@ class _Transaction:
 
     def time_out(self, now_s: float) -> None:
         """Answer the client after the deadline, as soon as the outcome is known or overdue."""
-        attempt = self._attempt
-        self.deadline_s = self._coordinator.router.prolonged(self.deadline_s, self.parts)
+        attempt, router = self._attempt, self._coordinator.router
+        if all(map(router.leaders.reachable_leader, self.parts)):  # or no progress would help
+            self.deadline_s = router.prolonged(self.deadline_s, self.parts)
         if now_s < self.deadline_s:
             return
         if attempt is None:
