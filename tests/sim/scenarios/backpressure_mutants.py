@@ -33,7 +33,7 @@ def _mutant(file: str, old: str, new: str) -> Mutant:
 
 MUTANTS = {
     "all-shards-share-one-limit": _mutant(
-        GATE, "self.shard_bytes.get(shard, 0) >= most", "sum(self.shard_bytes.values()) >= most"
+        GATE, "self.shard_bytes.get(shard, 0) < most", "sum(self.shard_bytes.values()) < most"
     ),
     "input-that-cannot-begin-counts": _mutant(
         ADMISSION,
@@ -43,11 +43,12 @@ MUTANTS = {
     "all-databases-share-a-limit": _mutant(ADMISSION, "self._database = database", "pass"),
     # The limit of the database is left out, because it nearly always gives a reason to wait.
     "all-writes-wait-for-paced-input": Mutant(
-        changes_in(GATE, ("if is_paced and any(", "if any(")),
+        changes_in(GATE, ("if is_paced and self.paced_bytes", "if self.paced_bytes")),
         frozenset([24]),
-        baseline=changes_in(GATE, ("self.total_bytes < 2 * most", "True"))
+        baseline=changes_in(GATE, ("if not charge.is_paced and shard != ACROSS:", "if False:"))
         + changes_in("sim/scenarios/backpressure.py", ("elif not write.database", "elif False")),
     ),
+    "writes-across-shards-count-for-the-database": _mutant(GATE, " and shard != ACROSS:", ":"),
     "answered-write-still-counts": _mutant(
         GATE, "self.gate.release(self, is_answered=True)", "pass"
     ),

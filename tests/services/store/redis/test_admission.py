@@ -84,11 +84,21 @@ def test_a_write_waits_until_its_shard_has_room() -> None:
 def test_no_shard_alone_fills_its_database_but_two_do() -> None:
     node = Node()
     node.writing(0, size=10 * LIMIT)
-    assert [node.has_room(0), node.has_room(1), node.has_room(0, 1)] == [False, True, False]
+    assert [node.has_room(0), node.has_room(1)] == [False, True]
     slot = node.writing(1)
     assert not node.has_room(2)
     slot.resolve("OK")
     assert node.has_room(2)
+
+
+def test_writes_across_shards_hold_up_only_each_other() -> None:
+    node = Node()
+    node.writing(0)
+    slot, waiting = node.writing(0, 1, size=10 * LIMIT), Client(node)
+    assert (waiting.write((1, 2)), waiting.update()) == (None, "WAITING")
+    assert node.has_room(1)
+    slot.resolve("OK")
+    assert waiting.admission.state == "ADMITTED"
 
 
 def test_a_full_database_keeps_no_write_out_of_another() -> None:

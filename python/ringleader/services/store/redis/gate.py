@@ -3,7 +3,7 @@
 A node parses far faster than a shard commits. If it began all that a bulk load sends, the commands
 would time out in the shard's queue. So a pipeline needs an *admission* (`admission.py`).
 
-1. A write waits only while a shard that it goes to has its limit in flight, or its database has.
+1. A write waits only while its shard has its limit in flight, or its database has.
 2. A write counts for its shard from its beginning until it has a reply, even if that reply cannot
    be sent yet. Admitted input counts too, but only while nothing but the CPU holds it up.
 3. Each database has gates of its own, so its room and its queue depend on no other database. Its
@@ -13,6 +13,8 @@ would time out in the shard's queue. So a pipeline needs an *admission* (`admiss
    scripts does. It has little in flight, so all pipelines of a peak would be admitted, and all
    would end late. So its admitted input has the same limit once more, for which only other paced
    pipelines wait.
+5. Writes across shards have that limit together, as if they went to a shard of their own, and do
+   not count for the database. They may all wait for one shard, and must not fill the others.
 
 Connections are admitted in the order of their arrival. A client that hears nothing for seconds
 would time out and send its pipeline again. So about once a second, each connection that waits is
@@ -43,8 +45,11 @@ from ringleader.runtime.groups.overload import OverloadDetector, Sample
 #: The numbers of the shards that one write goes to, in ascending order. There is at least one.
 Shards: TypeAlias = tuple[int, ...]
 
-#: What a connection waits for: room in these shards, and whether for a paced pipeline.
-_Wish: TypeAlias = tuple[Shards, bool]
+#: Stands for the shard of all writes across shards.
+ACROSS: Final = -1
+
+#: What a connection waits for: room in this shard, and whether for a paced pipeline.
+_Wish: TypeAlias = tuple[int, bool]
 
 #: During an overload, the oldest connection gets one of so many admissions.
 _OLDEST_EVERY: Final = 8
@@ -67,7 +72,7 @@ class Charge:
     """Bytes of one connection that count at a gate.
 
     Attributes:
-        shards: where the bytes go. They count for each in equal parts.
+        shards: where the bytes go.
         is_paced: True for the input of a paced pipeline, which is not in flight.
     """
 
@@ -91,7 +96,7 @@ class Gate:
 
     Attributes:
         command_bytes: the work for one command, which counts in addition to its size.
-        shard_bytes: the bytes that count for each shard.
+        shard_bytes: the bytes that count for each shard, and for `ACROSS`.
         total_bytes: the bytes that count for the database.
         paced_bytes: the admitted input of paced pipelines for each shard.
         overloaded_s: when the queue was last seen to keep growing.
@@ -154,30 +159,26 @@ class Gate:
 
     def _count(self, charge: Charge, sign: int) -> None:
         """Add a charge to the sums, or subtract it."""
-        most, part = self._bytes_max, sign * (charge.size // len(charge.shards))
+        shard, most = _shard_of(charge.shards), self._bytes_max
         sums = self.paced_bytes if charge.is_paced else self.shard_bytes
-        for shard in charge.shards:
-            before = sums.pop(shard, 0)
-            if after := before + part:
-                sums[shard] = after
-            if not charge.is_paced:
-                is_below = before <= most and after <= most  # which saves two calls
-                self.total_bytes += part if is_below else min(after, most) - min(before, most)
+        before = sums.pop(shard, 0)
+        if after := before + sign * charge.size:
+            sums[shard] = after
+        if not charge.is_paced and shard != ACROSS:
+            is_below = before <= most and after <= most  # which saves two calls
+            self.total_bytes += after - before if is_below else min(after, most) - min(before, most)
 
-    def _has_room(self, shards: Shards, factor: int = 1) -> bool:
-        """Return whether these shards and the database are below `factor` times their limits."""
+    def _has_room(self, shard: int, factor: int = 1) -> bool:
+        """Return whether a shard and the database are below `factor` times their limits."""
         most = factor * self._bytes_max
-        for shard in shards:
-            if self.shard_bytes.get(shard, 0) >= most:
-                return False
-        return self.total_bytes < 2 * most
+        return self.shard_bytes.get(shard, 0) < most and self.total_bytes < 2 * most
 
     def _can_grant(self, wish: _Wish) -> bool:
         """Return whether there is room for a whole admission."""
-        shards, is_paced = wish
-        if is_paced and any(self.paced_bytes.get(it, 0) >= self._bytes_max for it in shards):
+        shard, is_paced = wish
+        if is_paced and self.paced_bytes.get(shard, 0) >= self._bytes_max:
             return False
-        return self._has_room(shards)
+        return self._has_room(shard)
 
     def _is_alone(self, applicant: Applicant) -> bool:
         """Return whether no other connection is here. A lone pipeline has only its own limits."""
@@ -201,7 +202,7 @@ class Gate:
 
         Nobody is overtaken, because the queue is served as soon as there is room.
         """
-        wish = shards, is_paced
+        wish = _shard_of(shards), is_paced
         if self._can_grant(wish) or self._is_alone(applicant):
             self.leave(applicant)
             return True
@@ -220,7 +221,7 @@ class Gate:
 
         It may up to twice the limits. Pipelines that took turns at each limit would all end late.
         """
-        return self._has_room(shards, 2) or self._is_alone(applicant)
+        return self._has_room(_shard_of(shards), 2) or self._is_alone(applicant)
 
     def leave(self, applicant: Applicant) -> None:
         """Remove a connection from the queue, if it is there."""
@@ -257,7 +258,7 @@ class Gate:
     def _admit_queued(self) -> None:
         """Admit connections while any of them has room."""
         queue = self._queue
-        while queue and self._has_room(()):
+        while queue and self.total_bytes < 2 * self._bytes_max:
             if not (free := {it for it in self._wanted if self._has_room(it[0])}):
                 return
             if due := next((it for it in self._due if queue[it][1] in free), None):
@@ -274,3 +275,8 @@ class Gate:
             applicant = next(it for it in order if queue[it][1] in free)
             self.leave(applicant)
             applicant.admit(is_whole=True)
+
+
+def _shard_of(shards: Shards) -> int:
+    """Return the shard for which a write to these shards counts."""
+    return shards[0] if len(shards) == 1 else ACROSS
