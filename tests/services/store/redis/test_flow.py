@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from services.store.redis.conversation import Talk
+from services.store.redis.conversation import Talk, replies_in
 from services.store.redis.fake_loop import FakeLoop, FakeTransport
 from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
 from ringleader import limits
-from ringleader.runtime.groups.shedding import OVERLOADED
+from ringleader.runtime.groups.shedding import ABANDONED, OVERLOADED
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 
 
@@ -61,7 +61,8 @@ def test_a_client_that_leaves_after_a_wait_has_given_up(
     talk.session.end()
     assert talk.session.origin.has_given_up == gives_up
     assert talk.session.state.dropped_commands == (100 - 32) * gives_up
-    assert len(talk.commit()) == (32 if gives_up else 100)
+    assert talk.commit().count(ABANDONED.text) == (100 - 32) * gives_up
+    assert talk.router.begun_count == (32 if gives_up else 100)
 
 
 @pytest.mark.parametrize(
@@ -112,6 +113,32 @@ def test_the_writes_of_a_client_whose_socket_is_lost_go_on_and_its_reads_do_not(
     assert (router.begun_count, server.connections, server.state.dropped_commands) == (131, {}, 0)
 
 
+@pytest.mark.parametrize("hides_failover", [False, True])
+def test_a_sender_that_half_closes_after_a_wait_gets_a_reply_to_each_command(
+    hides_failover: bool,
+) -> None:
+    router, now_s = FakeRouter(deferred=True), 1000.0
+    server = RedisServer(ClientSettings(), router, router)
+    server.loop = FakeLoop()  # type: ignore[assignment]
+    server.state.clock_s, server.state.policy.hides_failover = lambda: now_s, hides_failover
+    connection = RedisConnection(server)
+    connection.connection_made(transport := FakeTransport(connection))
+    connection.data_received(encoded("RPUSH", "q", 1, 2) * 20_000)
+    now_s += 2
+    assert connection.eof_received()
+    (_, first), *others = next(filter(None, router.queues))
+    first.resolve(2)
+    for _, waiter in others:
+        waiter.resolve(ABANDONED)
+    for _ in range(100):
+        server.flush()
+        server.loop.turn()
+        assert len(transport.unread) <= 2 * limits.CLIENT_OUTPUT_TURN_BYTES
+        transport.flush()
+    assert replies_in(transport.read) == [2] + [ABANDONED.text] * 19_999
+    assert (transport.closing, server.state.dropped_commands) == (True, 19_999)
+
+
 def test_an_overloaded_gate_lets_the_port_accept_although_newcomers_are_late() -> None:
     server, _ = connected(router := FakeRouter())
     server.waiting.has_room = lambda: False
@@ -147,7 +174,7 @@ def test_a_client_can_give_up_while_it_waits_for_its_turn() -> None:
     assert not talk.session.must_pause()
     talk.now_s += 2
     talk.session.client_left(0)
-    assert (talk.commit(), talk.router.begun_count) == ([], 0)
+    assert (talk.commit(), talk.router.begun_count) == ([ABANDONED.text], 0)
 
 
 def test_a_waiting_client_is_read_only_a_little_further() -> None:

@@ -74,6 +74,7 @@ cdef class RedisSession:
     cdef ReplySlot _spare
     cdef object _backlog
     cdef bint _is_lost
+    cdef Py_ssize_t _dropped_count
     cdef bint _is_tracked
     cdef bint _has_asked_sentinel
     cdef bint _large

@@ -22,7 +22,8 @@ Rules:
    replies, and lets a pipeline wait at a write whose shard has enough in flight.
 5. After `close()`, late replies are ignored. The writes of a client that has merely left go on,
    even if its socket is lost. If it has given up (`client_left`), or is closed in place of an
-   error, its commands that have not begun never do.
+   error, its commands that have not begun never do. The former may have closed only its sending
+   direction, so each of them gets an error.
 6. Commands begin in steps. After a step or a slow command, the session checks whether its
    slice of the loop's turn is over (`turn.py`). A long reply leaves in pieces (`LongReply`).
 7. No command begins while the node may have missed a change of users (`runtime.user_sync`).
@@ -70,6 +71,7 @@ from ringleader.runtime.groups.routing import (
     ReplyWaiter,
     execute_deferred,
 )
+from ringleader.runtime.groups.shedding import ABANDONED
 from ringleader.services.store.machine.commands import (
     DataCommand,
     LevelError,
@@ -140,6 +142,7 @@ DENIED: Final = ReplyError(
     "cluster file on all nodes and restart them. Only if all who reach this port may read and "
     "write everything, set protected_mode = false there instead."
 )
+_DROPPED: Final = f"-{ABANDONED.text}\r\n".encode()
 _ADMIN_LOGIN: Final = [b"AUTH", ADMIN.encode()]
 
 
@@ -221,6 +224,7 @@ class RedisSession:
     __slots__ = (
         "_backlog",
         "_clock_s",
+        "_dropped_count",
         "_ending",
         "_execute",
         "_has_asked_sentinel",
@@ -355,6 +359,8 @@ class RedisSession:
         self._large = False
         self.closing = False
         self._ending = self._is_lost = False
+        #: The number of dropped commands whose errors follow the replies of those in flight.
+        self._dropped_count = 0
         self.taken_count = 0
         self.blocker: BlockedCommand | None = None
 
@@ -505,6 +511,8 @@ class RedisSession:
             return False
         if self._pending and self._pending[0].reply is not PENDING:
             return True
+        if self._dropped_count:
+            return not self._pending
         if not self.admission.is_full or self.admission.is_at_barrier or not self._has_room():
             return False
         return bool(self._backlog) or self._parser.more
@@ -524,7 +532,7 @@ class RedisSession:
     @property
     def is_finished(self) -> bool:
         """Return whether the session is closing and has no replies left to send."""
-        return self.closing and not self._pending and not self._out
+        return self.closing and not (self._pending or self._out or self._dropped_count)
 
     @property
     def is_partial(self) -> bool:
@@ -583,6 +591,7 @@ class RedisSession:
 
     def _drop_replies(self) -> None:
         self._pending.clear()
+        self._dropped_count = 0
         self._drop_long_reply()
         self.admission.drop_replies()
         if self.receipts is not None:
@@ -608,7 +617,7 @@ class RedisSession:
         It has waited for at least `known_s`.
 
         A client that has waited in vain will send its commands again, so those that have not begun
-        are dropped. A sender that closes at once, or that wants no replies, is served.
+        are dropped with an error. A sender that closes at once, or wants no replies, is served.
         """
         if not (self.unanswered_count and self.replying) or self._ending:
             return
@@ -618,10 +627,11 @@ class RedisSession:
             return
         if self.blocker is None:
             state.blocking.redelivery.note_failure(self.database)
-        self.give_up()
+        self._dropped_count = self.give_up()
 
-    def give_up(self) -> None:
-        """Drop and count the commands that have not begun, here and on their leaders."""
+    def give_up(self) -> int:
+        """Drop and count the commands that have not begun, here and on their leaders. Return how
+        many of them were here."""
         parser, count = self._parser, len(self._backlog)
         uncounted_bytes = parser.count_buffered() - 2 * CLIENT_READ_AHEAD_BYTES  # for a short turn
         while parser.more and parser.error is None and parser.count_buffered() > uncounted_bytes:
@@ -630,6 +640,7 @@ class RedisSession:
         self._note_departure()
         self.finish()
         self.state.router.abandon(self.origin)
+        return count
 
     def note_unsent(self, reply: Reply) -> None:
         """Count a command as dropped if its reply, which the client will not get, says so."""
@@ -638,6 +649,7 @@ class RedisSession:
     def lose_socket(self) -> None:
         """Go on with the received writes although no reply can be sent, and then close."""
         self._is_lost = True
+        self._dropped_count = 0
         self.admission.is_output_blocked = False
         self.state.pubsub.drop(self)
         self.track_commands()
@@ -763,6 +775,10 @@ class RedisSession:
             self._release_pushed()
             if not self._held:
                 self.pushed_bytes = 0
+        if self._dropped_count and not (self._pending or self.admission.is_output_blocked):
+            count = min(self._dropped_count, CLIENT_OUTPUT_TURN_BYTES // len(_DROPPED))
+            self._dropped_count -= count
+            self._out.append(_DROPPED * count)
         data = b"".join(self._out)
         self._out.clear()
         self._out_bytes = 0
@@ -876,7 +892,9 @@ class RedisSession:
             return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES
         if kind is ReplyError:
             self.state.errors_count += 1
-            if self.database or self.state.policy.hides_failover:
+            # A client that has given up needs no closing, and may still read its errors.
+            may_read_on = self.origin.has_given_up and not self._is_lost
+            if (self.database or self.state.policy.hides_failover) and not may_read_on:
                 reply = or_disconnect(reply)
         if type(reply) is Disconnect:
             self._disconnect(reply)
