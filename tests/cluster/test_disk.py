@@ -158,7 +158,10 @@ def test_writes_are_refused_while_a_majority_needs_a_nearly_full_disk(
             connection.send(*(("SET", f"k{number}", "v") for number in range(20)))
             return {str(connection.reply()) for _ in range(20)}
 
-    refused = {"OOM command not allowed: no room on the disk of eu-1. Free up space there"}
+    refused = {
+        "OOM command not allowed: the disk of eu-1 is nearly full or has failed. "
+        "`ringleader status` says which, and what to do"
+    }
     make_space(disk)
     with Cluster(tmp_path / "c", settings={"shards": 3}) as cluster:
         cluster.start()

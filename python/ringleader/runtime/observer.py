@@ -172,12 +172,12 @@ class NodeObserver:
             short = sorted(name for name in voters if no_room[name])
             if len(voters) - len(short) <= len(spec.replicas) // 2 < len(voters):
                 refusals[spec.number] = ReplyError(
-                    f"OOM command not allowed: no room on the disk of {' and '.join(short)}. "
-                    "Free up space there"
+                    f"OOM command not allowed: the disk of {' and '.join(short)} is nearly full or "
+                    "has failed. `ringleader status` says which, and what to do"
                 )
         before, self.memory.disk_errors = self.memory.disk_errors, refusals
         if begun := sorted(refusals.keys() - before.keys()):
-            why = "no majority has room on its disks"
+            why = "a majority needs a disk that is nearly full or has failed"
             self.logger.error(
                 "refusing writes", shards=format_shards([*map(self.label, begun)]), why=why
             )

@@ -197,7 +197,8 @@ def test_refused_writes_fail_the_check_but_not_the_probe_of_a_balancer() -> None
     # The disks of other nodes are full.
     refusing = status("b", ReplicaStates(), no_room=[0], memory_full=False, refuses_writes=True)
     assert (
-        "no majority has disk space" in merge_statuses(CONFIG, answers(b=refusing))["problems"][0]
+        "working disks with free space"
+        in merge_statuses(CONFIG, answers(b=refusing))["problems"][0]
     )
     assert probes(refusing) == [True, True, True]
 

@@ -269,7 +269,7 @@ class _Merger:
                 cause.add("no leader", unled.intersection(problem.groups))
                 unled.difference_update(problem.groups)
         if disks or no_room:
-            text = "no majority has disk space"
+            text = "no majority has working disks with free space"
             if disks:
                 several = f"the disk is nearly full; {verdict.DISK_REMEDY}"
                 text = _each(disks, several if len(disks) > 1 else next(iter(disks.values())))

@@ -284,7 +284,7 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
     if state.no_room:
         groups = describe_groups(state.no_room, state.database_of)
         text = f"writes that add data to {groups} are refused with -OOM"
-        text = f"{text}: no majority has disk space"
+        text = f"{text}: no majority has working disks with free space"
         yield Problem(
             Severity.CLUSTER, text, is_refusal=True, kind=NO_ROOM, groups=(*state.no_room,)
         )
@@ -297,7 +297,7 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
         if is_process_large and not 0 < state.memory_bytes_max <= state.data_bytes:
             why = PROCESS_IS_FULL
         elif not state.memory_bytes_max:  # an older release does not tell the two causes apart
-            why = "memory_bytes_max is reached, or no majority has disk space"
+            why = "memory_bytes_max is reached, or disks are full or have failed"
         yield Problem(Severity.CAPACITY, f"{text}: {why}", is_refusal=True)
     elif 0 < MEMORY_WARNING_PART * state.memory_bytes_max <= state.data_bytes:
         text = f"memory is low: its data takes over {MEMORY_WARNING_PART * 100:.0f} % of"
