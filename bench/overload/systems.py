@@ -39,8 +39,7 @@ WRITES = {
 def _resp(port: int, system: str, load: str) -> Target:
     commands = [encoded("SET", *it) for it in WRITES.get(load, ())]
     commands = commands or [encoded("EVAL", SCRIPT, 2, "stock", "runs", CALLS[system])]
-    good = "+OK\r\n" * (len(commands) + 1)
-    return Target(port, encoded("SELECT", 1) + b"".join(commands), good)
+    return Target(port, b"".join(commands), "+OK\r\n" * len(commands))
 
 
 def _http(port: int, load: str) -> Target:
@@ -109,7 +108,7 @@ def ringleader(
         if code:
             cluster.environment = {**cluster.environment, "PYTHONPATH": str(code)}
         cluster.start()
-        wait_until(lambda: cluster.call("eu-1", "SET", "key", 1, db=1), "the database is open")
+        wait_until(lambda: cluster.call("eu-1", "SET", "key", 1), "the shard has a leader")
         time.sleep(4)  # its preferred leader takes over
         locks = KazooClient(f"127.0.0.1:{cluster.nodes['eu-1'].locks_port}", timeout=4, **for_kazoo)
         locks.start()
