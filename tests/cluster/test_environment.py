@@ -199,8 +199,10 @@ def test_a_lost_volume_is_refetched_only_when_that_is_safe(pods: Pods) -> None:
     assert pods.map().nodes["a"].disk != disk
     pods.stop("b", wipe=True)
     pods.extra["b"]["RESTORE"] = str(pods.folder / "missing")  # only a new cluster needs it
+    pods.extra["b"]["SHARDS"] = ""
     pods.start("b")
     pods.settle("abc")
+    assert len(pods.map("b").slot_shards) == 2
     pods.stop("c")
     with pods.client("a") as client:
         until(lambda: pods.page("a", "/ready"))

@@ -14,7 +14,7 @@ from ringleader.cli.app import app
 from ringleader.errors import ClusterFileError
 from ringleader.runtime.config import environment
 from ringleader.runtime.config.cluster_secret import new_secret
-from ringleader.runtime.lifecycle.environment import provisional
+from ringleader.runtime.lifecycle.environment import proposal, provisional
 
 SECRET = new_secret()
 BASE = {"PEERS": "a.db,b.db,c.db", "NODE": "a", "SECRET": SECRET, "DIR": "/nowhere"}
@@ -46,6 +46,22 @@ def test_variables_become_the_keys_of_a_cluster_file() -> None:
     }
     assert SECRET not in repr(env)
     assert environment.read(variables(), name="b").node["host"] == "b.db"
+
+
+@pytest.mark.parametrize(
+    ("changes", "shards"),
+    [
+        ({}, 1),
+        ({"PEERS": "a.db"}, 1),
+        ({"PEERS": "a.db,b.db,c.db,d.db,e.db"}, 5),
+        ({"PEERS": "a.db,b.db,c.db,d.db,e.db", "REPLICAS": "eu=3,us=2"}, 1),
+        ({"SHARDS": "12"}, 12),
+    ],
+)
+def test_a_new_cluster_has_one_shard_if_each_node_holds_all_data(
+    changes: dict[str, str], shards: int
+) -> None:
+    assert proposal(environment.read(variables(**changes))).cluster["shards"] == shards
 
 
 def test_only_misspelt_variables_get_a_warning() -> None:

@@ -22,9 +22,9 @@ from ringleader.cli.deploy.inventory import Inventory, Table, Wanted, checked_ho
 from ringleader.cli.rings.amounts import parse_bytes, parse_rate
 from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, nearest
-from ringleader.limits import SHARDS_MAX
 from ringleader.node.local import parse_wan
 from ringleader.runtime.config import names
+from ringleader.runtime.config.layout import initial_shards
 from ringleader.runtime.config.tables import listed
 
 _T = TypeVar("_T")
@@ -62,8 +62,7 @@ def create(
     replicas = replicas or (5 if len(dcs) >= 5 else min(3, count))
     leaders = forecast.best_leaders(dcs, near, between)
     leading = [it for it in inventory.nodes if it["dc"] == (leaders or dcs)[0]]
-    # If every node holds every shard, further shards add no room, and make writes more costly.
-    shards = shards or (1 if replicas >= count else min(len(leading), SHARDS_MAX))
+    shards = shards or initial_shards(count, replicas, len(leading))
     settings: Table = {"name": folder.name, "shards": shards, "replicas": replicas}
     if leaders:
         table: dict[str, Table] = {}

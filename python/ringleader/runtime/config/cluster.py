@@ -89,7 +89,8 @@ class Limits:
     value_bytes_max: int = setting(16 * 2**20, (1, limits.STORE_VALUE_BYTES_MAX),
         "The size of one value or other argument.")
     patience_ms: int = setting(5_000, (100, 10**6),
-        "How long a command waits for a leader, and then again for a majority.")
+        "How long a command waits for a leader, and then again for a majority. In the store, the "
+        "time begins again while the shard commits earlier commands.")
     script_ms_max: int = setting(300_000, (10, 10**7),
         "The CPU time of one [script](commands.md#scripts), after which it is stopped and has "
         "changed nothing. The other writes of its shard wait meanwhile.")
@@ -315,7 +316,8 @@ class ClusterConfig:
     shards: int = setting(MISSING, (1, SHARDS_MAX), "The number of shards with which the cluster "
         "begins. Leave it unchanged after a [split](../howto/change.md#split-shards).",
         needed="set it, for example to 12; shards can be split later, but not merged",
-        env_default=12, serve="--shards", not_local="use `ringleader cluster split`")
+        env_shown="1, or one for each of `PEERS` if those are more than `REPLICAS`",
+        serve="--shards", not_local="use `ringleader cluster split`")
     replicas: int | Mapping[str, int] = setting(MISSING, (),
         "The replicas of each shard. A number spreads them over datacenters, zones and hosts. "
         "A table such as `{ eu = 2, us = 1 }` gives a number for each datacenter.",

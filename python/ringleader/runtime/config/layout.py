@@ -144,6 +144,14 @@ class _Child:
     room: int  #: the most replicas of one shard that it can hold
 
 
+def initial_shards(node_count: int, replica_count: int, leading_count: int) -> int:
+    """Return the default number of shards of a new cluster: one for each node that may lead.
+
+    If every node holds every shard, further shards add no room, and make writes more costly.
+    """
+    return 1 if replica_count >= node_count else min(leading_count, limits.SHARDS_MAX)
+
+
 def _placed(
     nodes: Sequence[Node], shards: int, replicas: int | Mapping[str, int]
 ) -> list[list[str]]:

@@ -26,6 +26,7 @@ from ringleader.runtime.config.environment import (
     naming_variables,
     variable_of,
 )
+from ringleader.runtime.config.layout import initial_shards
 from ringleader.runtime.config.names import is_loopback
 from ringleader.runtime.config.parse import read_toml
 from ringleader.runtime.datadir import identity
@@ -202,7 +203,8 @@ class EnvironmentNode:
             if (env.directory / identity.FILE_NAME).exists():
                 state = f"was removed, and waits for `ringleader cluster add {env.name}`"
             elif env.is_initial:
-                state += f", or creates {config.name} with {config.shards} shards"
+                shards = "1 shard" if config.shards == 1 else f"{config.shards} shards"
+                state += f", or creates {config.name} with {shards}"
                 state += f" from {env.backup}" if self.backup_id else ""
         where = f"keeps its data in {env.directory}, and serves clients at {own.host}:{own.port}"
         return [*self.warnings(), *advice], f"{env.name} {state}; it {where}"
@@ -231,7 +233,10 @@ def _with_shards(env: Environment, shards: int) -> Environment:
 def proposal(env: Environment, backup: str = "") -> BootstrapRecord:
     """Return the cluster that this node would create. It knows only the addresses of its peers."""
     defaults = {key: default_of(key) for key in _CLUSTER}
-    defaults |= {"leaders": [], "replicas": min(_REPLICAS, len(env.peers))} | env.defaults
+    count = len(env.peers)
+    replicas = env.settings.get("replicas", min(_REPLICAS, count))
+    shards = initial_shards(count, _replica_count(replicas), count)
+    defaults |= {"leaders": [], "replicas": replicas, "shards": shards} | env.defaults
     own = {key: value for key, value in _own(env).items() if key not in _binding(env)}
     return BootstrapRecord(
         {key: env.settings.get(key, default) for key, default in defaults.items()},
@@ -241,6 +246,15 @@ def proposal(env: Environment, backup: str = "") -> BootstrapRecord:
         ],
         backup,
     )
+
+
+def _replica_count(replicas: int | dict[str, int]) -> int:
+    """Return the replicas of a shard in all datacenters together."""
+    if not isinstance(replicas, dict):
+        return replicas
+    if not all(type(count) is int and count > 0 for count in replicas.values()):
+        raise ClusterFileError("RINGLEADER_REPLICAS: write a number, or such as eu=2,us=1")
+    return sum(replicas.values())
 
 
 def provisional(env: Environment, *, may_bootstrap: bool) -> ClusterConfig:
@@ -255,10 +269,7 @@ def provisional(env: Environment, *, may_bootstrap: bool) -> ClusterConfig:
         ClusterFileError: a variable is invalid. The message names it.
     """
     cluster = proposal(env).cluster
-    if isinstance(by_dc := cluster["replicas"], dict):
-        if not all(type(count) is int and count > 0 for count in by_dc.values()):
-            raise ClusterFileError("RINGLEADER_REPLICAS: write a number, or such as eu=2,us=1")
-        cluster["replicas"] = sum(by_dc.values())
+    cluster["replicas"] = _replica_count(cluster["replicas"])
     names = [peer.name for peer in env.peers if peer.name != env.name]
     if not may_bootstrap:
         counts = cluster["replicas"], env.settings.get("locks", {}).get("replicas", 1)
