@@ -20,6 +20,7 @@ from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.config.slots import SLOTS, slot_of
 from ringleader.runtime.groups.routing import PENDING, MappedWaiter
 from ringleader.runtime.membership.planner import requests
+from ringleader.services.store.redis.databases import NO_SHARD
 from ringleader.services.store.redis.gate import ACROSS
 from ringleader.sim.runner import SECOND, Settings
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
@@ -248,7 +249,7 @@ class WatchedProcess(RedisProcess):
         total_bytes = sum(min(loads[it], LIMIT_BYTES) for it in shards)
         polls, self._polls = self._polls, {}
         for write in filter(None, map(self._waiting_write, own)):
-            if loads[self._shard(write)] >= SLACK * LIMIT_BYTES:
+            if max(loads[it] for it in self._asked(write)) >= SLACK * LIMIT_BYTES:
                 self.checker.coverage["waits for a shard"] += 1
             elif not write.database and total_bytes >= SLACK * 2 * LIMIT_BYTES:
                 self.checker.coverage["waits for database 0"] += 1
@@ -259,36 +260,38 @@ class WatchedProcess(RedisProcess):
             else:
                 self.checker.violate(
                     24,
-                    f"{write} waits for shard {self._shard(write)}, but the shards have "
+                    f"{write} waits for the shards {sorted(self._asked(write))}, but they have "
                     f"{dict(loads)} in flight",
                 )
 
-    def _shard(self, write: Write) -> int:
-        """Return the shard for which a write counts, or `ACROSS`."""
+    def _asked(self, write: Write) -> set[int]:
+        """Return the shards whose room a write may need. A transaction asks for that of each
+        queued command, and one across shards then for that of `ACROSS`."""
         router = self.state.router
         if write.database:
-            return int(router.shard_of_database.get(write.database, ACROSS - 1))
+            return {router.shard_of_database.get(write.database, NO_SHARD)}
         shards: set[int] = {router.shard_of_slot[slot_of(key)] for key in write.keys}
-        return shards.pop() if len(shards) == 1 else ACROSS
+        return shards | {ACROSS} if len(shards) > 1 else shards
 
     def _loads(self, connections: list[Connection[Write]]) -> Counter[int]:
         """Return the most that each shard can have in flight."""
         loads: Counter[int] = Counter()
         for write in chain.from_iterable(it.unanswered for it in connections):
             if write.begun_us and not write.has_ended:
-                loads[self._shard(write)] += write.cost
+                shards = self._asked(write)
+                loads[ACROSS if ACROSS in shards else shards.pop()] += write.cost
         return loads
 
     def _has_enough_paced(self, connections: list[Connection[Write]], write: Write) -> bool:
-        """Return whether the paced pipelines that do not wait have enough input left to fill the
+        """Return whether the paced pipelines that do not wait have enough input left to fill a
         shard of this write."""
         loads: Counter[int] = Counter()
         for connection in connections:
             rest = [it for it in connection.unanswered if not it.has_ended]
             if rest and rest[-1].may_be_paced and not self._waiting_write(connection):
-                shards = set(map(self._shard, rest))
+                shards = set().union(*map(self._asked, rest))
                 loads.update(dict.fromkeys(shards, sum(it.cost for it in rest)))
-        return loads[self._shard(write)] >= SLACK * LIMIT_BYTES
+        return max(loads[it] for it in self._asked(write)) >= SLACK * LIMIT_BYTES
 
     def _waiting_write(self, connection: Connection[Write]) -> Write | None:
         """Return the write at which a connection waits for an admission, or None."""

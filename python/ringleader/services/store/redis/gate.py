@@ -45,8 +45,8 @@ from ringleader.runtime.groups.overload import OverloadDetector, Sample
 #: The numbers of the shards that one write goes to, in ascending order. There is at least one.
 Shards: TypeAlias = tuple[int, ...]
 
-#: Stands for the shard of all writes across shards.
-ACROSS: Final = -1
+#: Stands for the shard of all writes across shards. It differs from `databases.NO_SHARD`.
+ACROSS: Final = -2
 
 #: What a connection waits for: room in this shard, and whether for a paced pipeline.
 _Wish: TypeAlias = tuple[int, bool]

@@ -61,8 +61,8 @@ INVARIANTS: Final = {
     22: "no detour takes the data of a confined database out of its datacenters",
     23: "if nothing fails, no command begins after its client has given up on a shard that is "
     "overloaded or held by a script, and an overloaded shard answers 70 % of its capacity in time",
-    24: "a write waits for an admission only while a shard that it goes to, or its database, has "
-    "its limit in flight, whatever other databases do",
+    24: "a write waits for an admission only while a shard that it goes to, its database, or the "
+    "writes across shards have their limit in flight, whatever other databases do",
 }
 #: The design allows a new voter to lack this many entries.
 BEHIND_MAX: Final = 16
