@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import ssl
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from threading import RLock
 from typing import Self, TypeVar
 
@@ -16,7 +16,7 @@ from ringleader.locks.options import Options
 from ringleader.locks.protocol.calls import encoded
 from ringleader.locks.protocol.election import Candidate
 from ringleader.locks.protocol.lock import Contender, Like, request
-from ringleader.locks.protocol.session import Session
+from ringleader.locks.protocol.session import Session, State
 from ringleader.locks.protocol.steps import Steps
 from ringleader.locks.session import run, start
 
@@ -45,6 +45,20 @@ class BaseElection:
         self._mutex, self._pid = RLock(), os.getpid()
         self._candidate = Candidate(checked, wanted, self._start)
 
+    @property
+    def state(self) -> State:
+        """The state of the election's session, as in `Cell.state`.  This makes no network call.
+
+        It is "jeopardy" until a server has accepted the first session, which the first call of a
+        method opens.  It is "lost" from an expiry until the next session, and after `close`.
+        """
+        return self._candidate.state
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this candidate certainly leads, as `bool(held)`.  This makes no network call."""
+        return self._candidate.is_leader
+
     def _start(self, checked: Options) -> Session:
         raise NotImplementedError
 
@@ -56,7 +70,8 @@ class Election(BaseElection):
 
     Use the election in a `for` loop.  Each pass begins when this candidate has become the leader,
     and gets the `Held` lock of that term.  When the pass ends, the candidate releases the lock and
-    waits for it again.  The loop ends when the election is closed.
+    waits for it again.  The loop ends when the election is closed.  If `break`, `return` or an
+    exception ends the loop, the lock is released too, so another candidate takes over.
 
     Args:
         hosts, timeout, grace, user, password, tls: as for `connect`.
@@ -92,8 +107,12 @@ class Election(BaseElection):
         if self._pid == os.getpid():
             self._run(self._candidate.close(timeout))
 
-    def __iter__(self) -> Self:
-        return self
+    def __iter__(self) -> Iterator[Held]:
+        while (held := next(self, None)) is not None:
+            try:
+                yield held
+            finally:
+                held.release(0)
 
     def __next__(self) -> Held:
         try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import ssl
-from collections.abc import Callable, Coroutine, Generator, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
@@ -289,8 +289,12 @@ class Election(BaseElection):
         """Stop leading or waiting, and end the session."""
         await run(self._candidate.close(timeout))
 
-    def __aiter__(self) -> Self:
-        return self
+    async def __aiter__(self) -> AsyncIterator[Held]:
+        while (held := await anext(self, None)) is not None:
+            try:
+                yield held
+            finally:
+                await held.release(0)
 
     async def __anext__(self) -> Held:
         try:

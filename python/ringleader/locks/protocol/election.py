@@ -15,7 +15,7 @@ from ringleader.locks.protocol.lock import (
     Request,
     contenders,
 )
-from ringleader.locks.protocol.session import ANSWER_S_MIN, PING, Session, log
+from ringleader.locks.protocol.session import ANSWER_S_MIN, PING, Session, State, log
 from ringleader.locks.protocol.steps import Signal, Steps
 
 
@@ -33,6 +33,16 @@ class Candidate:
         self.is_closed = self._is_campaigning = False
         self._session: Session | None = None
         self._claim: Claim | None = None
+
+    @property
+    def state(self) -> State:
+        if self.is_closed:
+            return "lost"
+        return self._session.state if self._session else "jeopardy"
+
+    @property
+    def is_leader(self) -> bool:
+        return self._claim is not None and self._claim.remaining_s > 0
 
     def _present(self) -> Session:
         """The present session.  One that has ended is replaced."""
