@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import logging
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -111,6 +112,53 @@ def test_an_election_outlives_a_partition(relay, cell, path):
 
 
 @pytest.mark.daily("ours")
+def test_a_leader_whose_loop_ends_steps_down(hosts, cell, path):
+    def lead():
+        for held in election:
+            assert (election.state, election.is_leader, bool(held)) == ("safe", True, True)
+            raise ZeroDivisionError
+
+    with locks.Election(hosts, path) as election:
+        assert (election.state, election.is_leader) == ("jeopardy", False)
+        with pytest.raises(ZeroDivisionError) as kept:  # its traceback refers to the loop's frame
+            lead()
+        assert (election.is_leader, kept.type) == (False, ZeroDivisionError)
+        cell.lock(path, timeout=LONG_S).release()
+        for _ in election:
+            break
+        cell.lock(path, timeout=LONG_S).release()
+        held = next(election)
+        assert (bool(held), election.is_leader, len(cell.contenders(path))) == (True, True, 1)
+    assert (election.state, election.is_leader) == ("lost", False)
+
+
+@pytest.mark.daily("ours")
+def test_a_session_logs_each_change_of_its_state_once(relay, cell, path, caplog):
+    def lines():
+        about = (it for it in caplog.records if f"session {own.session:#x} is" in it.getMessage())
+        return [(it.levelname, it.getMessage().split()[3]) for it in about]
+
+    caplog.set_level(logging.INFO, "ringleader.locks")
+    with locks.connect(relay.host, timeout=LONG_S) as own:
+        session = own._session
+        own.lock(path)
+        with session.transport.mutex:
+            session.safe_until = session.now()
+            session.check_clock()
+            session.check_clock()
+            session.connection_lost("the test")
+        session.transport.wake()
+        wait_until(lambda: len(lines()) == 2, "the session is safe again")
+        with session.transport.mutex:
+            session.end(errors.SessionLost, "the session has expired")
+    wait_until(lambda: len(lines()) == 3, "the loss is logged, although the cell is closed")
+    assert lines() == [("WARNING", "in"), ("INFO", "safe"), ("WARNING", "lost")]
+    assert "locks in doubt: 1" in caplog.text
+    with locks.connect(relay.host) as own:
+        pass
+    assert lines() == []
+
+
 def test_close_ends_the_loop_of_a_waiting_candidate(hosts, cell, path):
     with ThreadPoolExecutor() as pool, cell.lock(path):
         with locks.Election(hosts, path, timeout=LONG_S) as election:
@@ -316,6 +364,29 @@ def test_an_asyncio_election_outlives_a_partition(hosts, relay, path):
                 while await states.get() != "lost":
                     pass
         assert sessions[0].session != sessions[1].session
+
+    in_loop(main())
+
+
+@pytest.mark.daily("ours")
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_an_asyncio_leader_whose_loop_ends_steps_down(hosts, path, is_cancelled):
+    async def lead(election, leads):
+        async for _ in election:
+            leads.set()
+            await asyncio.sleep(LONG_S * is_cancelled)
+            raise ZeroDivisionError
+
+    async def main():
+        async with aio.connect(hosts) as other, aio.Election(hosts, path) as election:
+            task = asyncio.create_task(lead(election, leads := asyncio.Event()))
+            await leads.wait()
+            if is_cancelled:
+                assert election.is_leader
+                task.cancel()
+            async with other.lock(path, timeout=LONG_S):
+                assert (task.done(), election.is_leader, election.state) == (True, False, "safe")
+            await asyncio.gather(task, return_exceptions=True)
 
     in_loop(main())
 

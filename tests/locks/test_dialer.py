@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import socket
+import ssl
 import struct
 import threading
 from collections import Counter
@@ -16,14 +17,18 @@ from types import SimpleNamespace
 import pytest
 
 from ringleader import errors
-from ringleader.locks import _dialer, aio, jute, options
-from ringleader.locks._dialer import Answer, Dialer
+from ringleader.locks import _dialer, _probes, aio, jute, options
+from ringleader.locks._dialer import Dialer
 from ringleader.locks._names import Names
+from ringleader.locks._probes import Answer
 from ringleader.locks.jute import Op, Xid
 from ringleader.locks.protocol.calls import NO_WATCH, Call
 from ringleader.locks.protocol.session import Session
 
 WELCOME = jute.buffer(jute.CONNECTED.pack(0, 10_000, 7) + jute.buffer(bytes(16)))
+REFUSED = ConnectionRefusedError("refused")
+TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+with_and_without_tls = pytest.mark.parametrize("tls", [None, TLS], ids=["plain", "tls"])
 EU, US, AP = (1, 2, 3), (4, 5, 6), (7, 8, 9)
 ROUND_TRIPS_S = dict.fromkeys(EU, 0.001) | dict.fromkeys(US, 0.08) | dict.fromkeys(AP, 0.18)
 
@@ -32,17 +37,20 @@ class Network:
     """Nine servers, named by their ports.  `states` has those that do not serve.
 
     A server is "dead", "silent" or "read-only", or it answers probes but "refuses" sessions. One
-    that is "cut off" has not noticed that yet, so it answers probes and nothing else.
+    that is "cut off" has not noticed that yet, so it answers probes and nothing else. A "frozen"
+    one is silent, but its kernel accepts connections. Each connection first waits for `queue_s`.
     """
 
     mutex = nullcontext()
 
-    def __init__(self, monkeypatch, states=()):
+    def __init__(self, monkeypatch, states=(), tls=None):
         self.now_s, self.states, self.events = 1000.0, dict(states), []
         self.port, self.probed, self.dialed = None, [], []
-        monkeypatch.setattr(_dialer, "time", SimpleNamespace(monotonic=lambda: self.now_s))
+        self.handshakes, self.queue_s = [], 0
+        for module in (_dialer, _probes):
+            monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now_s))
         hosts = [f"127.0.0.1:{port}" for port in ROUND_TRIPS_S]
-        self.session = Session(options.checked(hosts, 10, 45, None, None), self, lambda: self.now_s)
+        self.session = Session(options.checked(hosts, 10, 45, None, tls), self, lambda: self.now_s)
         self.dialer = Dialer(self.session, self)
 
     def run(self, seconds, until=bool):
@@ -63,16 +71,22 @@ class Network:
 
     def fail(self, state, *ports):
         self.states |= dict.fromkeys(ports, state)
-        if self.port in ports and state not in ("silent", "cut off"):
+        if self.port in ports and state not in ("silent", "cut off", "frozen"):
             self.session.connection_lost("the connection was closed")
 
-    def _reach(self, port, wait_s, result):
+    def _reach(self, port, wait_s, result, needs_reply):
         future, state = Future(), self.states.get(port)
-        error = {"dead": ConnectionRefusedError("refused"), "silent": TimeoutError()}.get(state)
-        self._after(
-            wait_s if state == "silent" else 2 * ROUND_TRIPS_S[port],
-            lambda: future.set_exception(error) if error else future.set_result(result()),
-        )
+        future.set_running_or_notify_cancel()
+        takes_s = 2 * ROUND_TRIPS_S[port] + self.queue_s
+        is_silent = state == "silent" or (state == "frozen" and needs_reply)
+        if state == "dead":
+            self._after(2 * ROUND_TRIPS_S[port], partial(future.set_exception, REFUSED))
+        elif is_silent or takes_s > wait_s:
+            self._after(wait_s, partial(future.set_exception, TimeoutError()))
+        else:
+            self._after(takes_s, lambda: future.set_result(result()))
+        if not (is_silent or state == "dead"):
+            self.handshakes.append(port)
         return future
 
     def _after(self, seconds, happen):
@@ -81,15 +95,17 @@ class Network:
     def probe(self, server, wait_s):
         self.probed.append(port := server.address[1])
         mode = b"read-only" if self.states.get(port) == "read-only" else b"follower"
-        return self._reach(port, wait_s, lambda: Answer(b"Mode: " + mode, ROUND_TRIPS_S[port]))
+        answer = Answer(b"Mode: " + mode, ROUND_TRIPS_S[port], self.queue_s)
+        return self._reach(port, wait_s, lambda: answer, needs_reply=True)
 
-    def connect(self, server, wait_s):
+    def connect(self, server, wait_s, answer_s, takes):
         def made():
-            self.port = port
-            self.session.connection_made(str(server), wait_s)
+            if takes():
+                self.port = port
+                self.session.connection_made(str(server), answer_s)
 
         self.dialed.append(port := server.address[1])
-        return self._reach(port, wait_s, made)
+        return self._reach(port, wait_s, made, needs_reply=bool(self.session.options.tls))
 
     def write(self, data):
         """Answers the connect request and pings, but no calls."""
@@ -124,12 +140,14 @@ def test_servers_that_do_not_serve_delay_nothing(monkeypatch, state):
     assert network.dialed == [6]
 
 
-def test_a_session_stays_safe_when_its_datacenter_falls_silent(monkeypatch):
-    network = Network(monkeypatch)
+@with_and_without_tls
+@pytest.mark.parametrize("state", ["silent", "frozen"])
+def test_a_session_stays_safe_when_its_datacenter_falls_silent(monkeypatch, state, tls):
+    network = Network(monkeypatch, tls=tls)
     network.run(5)
-    network.fail("silent", *EU)
+    network.fail(state, *EU)
     assert network.run(30, lambda: network.session.state != "safe") >= 30
-    assert network.port in US
+    assert network.port in (US + AP if tls else US)
 
 
 @pytest.mark.parametrize("closes", [False, True])
@@ -227,6 +245,110 @@ def test_a_silent_neighbour_of_a_dead_node_costs_one_wait(monkeypatch):
     network.fail("dead", network.port)
     assert network.attached() < 10 / 6 + 0.6
     assert network.port in US
+
+
+@pytest.mark.parametrize("queue_s", [0, 2, 2.9])
+def test_the_death_of_the_only_near_node_costs_one_handshake(monkeypatch, queue_s):
+    network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"), TLS)
+    network.run(5)
+    network.handshakes, network.queue_s = [], queue_s
+    network.fail("dead", 1)
+    assert network.run(30, lambda: network.session.state != "safe") >= 30
+    assert network.handshakes == [network.port]
+
+
+@pytest.mark.parametrize(("tls", "expected"), [(None, US), (TLS, US + AP)], ids=["plain", "tls"])
+def test_where_the_sessions_of_the_only_near_node_go(monkeypatch, tls, expected):
+    chosen = set()
+    for _ in range(120):
+        network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"), tls)
+        network.run(2)
+        network.fail("dead", 1)
+        network.attached()
+        chosen.add(network.port)
+    assert chosen == {*expected}
+
+
+@pytest.mark.parametrize("state", ["silent", "frozen"])
+def test_the_silence_of_the_only_near_node_costs_one_handshake(monkeypatch, state):
+    network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"), TLS)
+    network.run(5)
+    network.handshakes.clear()
+    network.fail(state, 1)
+    assert network.run(30, lambda: network.session.state != "safe") >= 30
+    assert network.handshakes == [network.port]
+
+
+def test_a_late_handshake_is_not_given_up_while_the_others_are_as_late(monkeypatch):
+    network = Network(monkeypatch, tls=TLS)
+    network.run(5)
+    network.dialed, network.probed, network.queue_s = [], [], 8
+    network.fail("dead", network.port)
+    assert network.attached() < 8.1
+    assert (network.dialed[0], network.probed) == (network.port, [])
+    assert len(network.dialed) == len(set(network.dialed))
+
+
+def test_handshakes_that_a_silence_has_swallowed_are_repeated_in_time(monkeypatch):
+    network = Network(monkeypatch, tls=TLS)
+    network.run(5.1)
+    network.fail("silent", *ROUND_TRIPS_S)
+    network.run(7)
+    network.states.clear()
+    assert network.attached() < 2.5
+
+
+def test_a_server_gets_no_second_probe_while_it_owes_an_answer(monkeypatch):
+    network = Network(monkeypatch, {1: "dead"}, TLS)
+    network.queue_s = 4
+    network.run(3.9)
+    assert [network.probed.count(port) for port in (2, 3)] == [1, 1]
+    assert network.probed.count(1) > 1
+    assert network.attached() < 5
+
+
+@with_and_without_tls
+@pytest.mark.parametrize("state", ["silent", "frozen"])
+@pytest.mark.parametrize("after_s", [5, 5.8, 6.6])
+def test_many_silent_servers_after_a_death_cost_no_lock(monkeypatch, after_s, state, tls):
+    network = Network(monkeypatch, tls=tls)
+    network.run(after_s)
+    network.fail(state, *EU, *US, 7, 8)
+    network.fail("dead", network.port)
+    assert network.run(30, lambda: network.session.state != "safe") >= 30
+    assert network.port == 9
+
+
+def test_retries_with_tls_become_rare_while_no_server_serves(monkeypatch):
+    network = Network(monkeypatch, tls=TLS)
+    network.run(5)
+    network.probed.clear()
+    network.fail("read-only", *ROUND_TRIPS_S)
+    network.run(15)
+    assert network.probed.count(1) <= 12
+    network.probed.clear()
+    network.run(60)
+    assert network.probed.count(1) <= 30
+    network.states.clear()
+    assert network.attached() < 4
+
+
+def test_retries_are_rare_from_the_start_if_handshakes_wait_for_their_turn(monkeypatch):
+    network = Network(monkeypatch, dict.fromkeys([2, 3, 5, 6, 8, 9], "dead"), TLS)
+    network.run(5)
+    network.handshakes, network.queue_s = [], 1.5
+    network.fail("read-only", 4, 7)
+    network.fail("dead", 1)
+    network.run(7.5)
+    assert len(network.handshakes) <= 2
+
+
+def test_a_server_that_drops_each_session_at_once_is_not_flooded(monkeypatch):
+    network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"))
+    while network.now_s < 1030:
+        network.attached()
+        network.session.connection_lost("the connection was closed")
+    assert len(network.dialed) < 100
 
 
 def test_near_servers_that_refuse_the_session_do_not_keep_it_from_others(monkeypatch):

@@ -1,18 +1,20 @@
 """Which server a session uses.  The threaded and the asyncio client both run this code.
 
-A session uses one of the nearest servers that serve. To find them, it *probes* all addresses at
-once with ZooKeeper's `srvr`, which needs no login and no setting. So silent servers cost one wait
-together, and none at all if another server answers. Only the chosen server gets a connect request,
-because a second one would take the session away from the first.
+The session tries the servers of a queue one at a time, because a second connect request would take
+the session away from the first. Each attempt has one `Outcome`, which alone decides what the queue
+is next. If the queue is empty, the session pauses, and fills it by probing all servers at once.
 
-- If a connection breaks, the session dials the servers that were as near, without a probe. So the
-  death of a node costs the others one connection for each of its sessions. After a silence it
-  probes, because the neighbours of a silent server are often silent too.
-- A server that has not accepted the session, or has not answered its last ping, is chosen again
-  only if no other one serves. A server that is cut off says for some seconds that it still serves.
-- A session at a distant server probes again from time to time. It moves to a nearer server while
-  it has no request in flight, so no write gets an unknown outcome from that. If one of those
-  servers is silent, or all refuse the session, it goes back and waits longer next time.
+A TLS handshake is costly, and all sessions of a node need one at the same moment. So:
+
+- The death of a node costs each session one handshake, with a server of its last probes.
+- A handshake may wait long for its turn. If it is late, it goes on while all other servers are
+  dialed, and the first open connection is used. So silent servers cost one wait together.
+- Each round of probes that leads to no working connection lengthens the waits and the next pause.
+  So does a handshake that had to wait for its turn, because that shows an overloaded server.
+
+A session at a distant server probes again from time to time. It moves to a nearer server while it
+has no request in flight, so no write gets an unknown outcome from that. If one of those servers is
+silent, or all refuse the session, it goes back and waits longer next time.
 """
 
 from __future__ import annotations
@@ -20,214 +22,247 @@ from __future__ import annotations
 import math
 import random
 import time
-from collections.abc import Callable, Generator
-from typing import NamedTuple, Protocol, TypeAlias, TypeVar
+from functools import partial
+from typing import assert_never
 
-from ringleader.locks._names import Names, Server, is_address, shown
+from ringleader.locks._names import Server, is_address
+from ringleader.locks._probes import (
+    HANDSHAKE_ROUND_TRIPS,
+    Network,
+    Pending,
+    Probes,
+    Waits,
+    error_of,
+    is_as_near,
+    queued_s,
+    wait,
+)
 from ringleader.locks.options import Host
-from ringleader.locks.protocol.session import ANSWER_S_MIN, PING, SAFE, Session
+from ringleader.locks.protocol.session import ANSWER_S_MIN, LOST, PING, Outcome, Session
 
-#: What a probe sends, and how much of the reply it reads.
-PROBE, PROBE_REPLY_BYTES_MAX = b"srvr", 4096
-#: A server is as near as another if its round trip is longer by at most this share and this time.
-_NEAR_SHARE, _NEAR_S = 0.25, 0.005
-#: For how long further answers are awaited after the first, besides that share of its time.
-_OTHERS_S = 0.02
 #: A session at a distant server probes again after once to twice this time, which doubles with
 #: each failed return.
 _RETURN_S, _RETURN_S_MAX = 60.0, 480.0
-#: The pause before a probe grows by so much with each failure.
-_PAUSE_S = 0.02
-#: How long a lookup may take before the addresses that are known are used.
-_LOOKUP_S = 0.25
-_DOWN = (ConnectionRefusedError, TimeoutError)
-
-_T = TypeVar("_T")
-_T_co = TypeVar("_T_co", covariant=True)
-#: A procedure that yields the seconds after which it must be resumed.  Earlier does no harm.
-_Waits: TypeAlias = Generator[float, None, _T]
+#: The pause before a round of probes grows by so much. With TLS, it is also doubled.
+_PAUSE_S, _PAUSE_TLS_S = 0.02, 0.1
+#: After a handshake in vain, the pause is so many times the wait for that handshake's turn.
+_RELIEF_FACTOR = 4
 
 
-class Answer(NamedTuple):
-    """A server's reply to a probe, and the time from the request to the reply."""
+class _Dials:
+    """The connections that one attempt is making.  The session gets the first that is open."""
 
-    reply: bytes
-    round_trip_s: float
+    def __init__(self, network: Network, wait_s: float, answer_s: float) -> None:
+        self._connect = partial(network.connect, wait_s=wait_s, answer_s=answer_s)
+        self.pending: dict[Server, Pending[None]] = {}
+        self.winner: Server | None = None
+        self._is_closed = False
 
-    @property
-    def serves(self) -> bool:
-        """Whether the server takes sessions.  Without a leader, it gives one of these replies."""
-        refusals = b"Mode: read-only", b"not currently serving"
-        return bool(self.reply) and not any(words in self.reply for words in refusals)
+    def add(self, server: Server) -> None:
+        if server not in self.pending:
+            takes = partial(self._takes, server)
+            self.pending[server] = self._connect(server, takes=takes)
 
+    def are_over(self) -> bool:
+        return bool(self.winner) or all(each.done() for each in self.pending.values())
 
-class Pending(Protocol[_T_co]):
-    """A thread's future or a task."""
+    def close(self) -> None:
+        self._is_closed = True
+        for server, each in self.pending.items():
+            if server != self.winner:
+                each.cancel()
 
-    def done(self) -> bool: ...
-    def cancelled(self) -> bool: ...
-    def exception(self) -> BaseException | None: ...
-    def result(self) -> _T_co: ...
-
-
-class Network(Protocol):
-    """What makes connections for a dialer.  Each stage of an attempt may take `wait_s`."""
-
-    def probe(self, server: Server, wait_s: float) -> Pending[Answer]:
-        """Begin to send `PROBE` on a connection of its own.  Call `tick` when that has ended."""
-
-    def connect(self, server: Server, wait_s: float) -> Pending[None]:
-        """Begin to make the session's connection.  Call `tick` when that has ended."""
-
-    def wake(self) -> None:
-        """Call `tick` soon.  Any thread may ask for that."""
+    def _takes(self, server: Server) -> bool:
+        if self.winner or self._is_closed:
+            return False
+        self.winner = server
+        return True
 
 
 class Dialer:
     """Keeps a session connected.  Its transport calls `tick` after each `tick` of the session."""
 
     def __init__(self, session: Session, network: Network) -> None:
-        self._session, self._network, self._names = session, network, Names(network.wake)
+        self._session, self._network, self._probes = session, network, Probes(session, network)
         self._random = random.SystemRandom()  # the program may have seeded the shared generator
-        #: The nearest servers that have not been tried yet, with their round trips.
-        self._nearest: list[tuple[Server, float]] = []
-        #: The servers that are chosen only if no other one serves, until one accepts the session.
-        self._suspect: set[Server] = set()
-        #: The server that the session has left, while no nearer one has accepted it yet.
-        self._left: tuple[Server, float] | None = None
+        self._has_tls = session.options.tls is not None
+        #: The servers to try before the next probes, in order.
+        self._queue: list[Server] = []
+        #: The session has waited in vain for a server since a connection last worked.
+        self._has_met_silence = False
+        #: The server that the session has left for a nearer one, until some server accepts it.
+        self._left: Server | None = None
         self._return_s = _RETURN_S
-        #: The attempts and probes that have failed since a connection last worked.
-        self._failures = 0
+        #: The pauses since a connection last worked, and the length of the next one.
+        self._pause_count, self._pause_s = 0, 0.0
+        #: For how long the last attempt has waited for its server's handshake.
+        self._queued_s = 0.0
         self._waits = self._run()
 
     def tick(self) -> float:
         """Do what is due.  Returns the seconds until the next tick, which may be infinite."""
         return next(self._waits)
 
-    @property
-    def _wait_s(self) -> float:
-        """How long each stage of an attempt may take.  That grows, for the sake of slow links."""
-        return _first_wait_s(self._session.timeout_s) * min(1 + self._failures, 3)
-
-    def _run(self) -> _Waits[None]:
+    def _run(self) -> Waits[None]:
         while True:
-            if self._left and not self._nearest:
-                self._nearest, self._left = [self._left], None
-                self._return_s = min(2 * self._return_s, _RETURN_S_MAX)
-            if not self._nearest:
-                pause_s = min(_PAUSE_S * self._failures, self._session.timeout_s * PING)
-                yield from _wait(pause_s)
-                self._nearest = yield from self._find_nearest()
-            has_worked = bool(self._nearest) and (yield from self._use(*self._nearest.pop()))
-            self._failures = 0 if has_worked else self._failures + 1
+            while not self._queue:
+                pause_s = self._next_pause_s()
+                if pause_s:  # else the last probes are from before a connection that has worked
+                    pause_s = max(pause_s, self._relief_s(self._probes.queued_s))
+                self._queue = yield from self._probes.find(
+                    self._wait_s, self._dial_s, pause_s=pause_s
+                )
+            server, outcome = yield from self._attempt(self._queue.pop(0))
+            if outcome is Outcome.DROPPED:
+                yield from wait(self._next_pause_s())
+            elif outcome is Outcome.REFUSED:
+                yield from wait(self._relief_s(self._queued_s))
+            self._plan(server, outcome)
 
-    def _use(self, server: Server, round_trip_s: float) -> _Waits[bool]:
-        """Use a server until the connection ends, and return whether it has answered a ping."""
-        session, began_s = self._session, self._session.now()
-        connecting = self._network.connect(server, self._wait_s)
-        yield from _wait(math.inf, connecting.done)
-        if error := _error_of(connecting):
-            session.connection_failed(str(server), error)
-        yield from _wait(math.inf, lambda: session.is_attached or not session.is_connected)
-        if session.is_attached and (self._left or _is_as_near(round_trip_s, 0.0)):
-            self._left, self._return_s = None, _RETURN_S
-        yield from self._stay(server, round_trip_s)
-        if isinstance(session.failure, TimeoutError):
-            self._nearest.clear()
-        heard_s = session.safe_until - session.timeout_s * SAFE
-        was_accepted = heard_s >= began_s
-        if was_accepted:
-            self._suspect.clear()
-        if session.was_unanswered or not was_accepted:
-            self._suspect.add(server)
-        return heard_s > began_s + session.timeout_s * PING
+    def _plan(self, server: Server, outcome: Outcome) -> None:
+        """Decide which servers are tried after an attempt."""
+        probes = self._probes
+        if outcome in (Outcome.BROKEN, Outcome.UNANSWERED, Outcome.LEFT):
+            self._pause_count, self._pause_s, self._has_met_silence = 0, 0.0, False
+        if outcome in (Outcome.SILENT, Outcome.UNANSWERED):
+            self._has_met_silence = True
+        if outcome not in (Outcome.BROKEN, Outcome.DROPPED, Outcome.LEFT):
+            probes.suspect.add(server)
+        if server == self._left:
+            self._left = None
+        match outcome:
+            case Outcome.REFUSED:
+                self._queue = [each for each in self._queue if each != server]
+            case Outcome.SILENT:  # its neighbours are often silent too
+                self._queue = [self._left] if self._left else []
+            case Outcome.BROKEN | Outcome.DROPPED:
+                self._queue = self._successors(server)
+            case Outcome.UNANSWERED:  # without TLS, probes are cheap
+                self._queue = self._successors(server) if self._has_tls else []
+            case Outcome.LEFT:
+                self._queue, self._left = [*self._nearest(), server], server
+            case _:
+                assert_never(outcome)
 
-    def _stay(self, server: Server, round_trip_s: float) -> _Waits[None]:
-        """Wait for the end of the connection, and end it if a nearer server serves."""
+    def _attempt(self, server: Server) -> Waits[tuple[Server, Outcome]]:
+        """Use a server until the connection ends, or another one if its handshake is late."""
         session = self._session
+        dials = _Dials(self._network, self._dial_s, max(session.answer_s, self._wait_s))
+        began_s = time.monotonic()
+        dials.add(server)
+        if self._has_tls:
+            yield from wait(self._late_s(server), dials.are_over)
+            if not dials.are_over():
+                self._has_met_silence = True
+                for other in self._probes.unsuspected:
+                    dials.add(other)
+        yield from wait(math.inf, dials.are_over)
+        dials.close()
+        self._queued_s = 0.0
+        if not dials.winner:
+            error = error_of(dials.pending[server])
+            session.connection_failed(str(server), error)
+            is_silent = isinstance(error, TimeoutError) or len(dials.pending) > 1
+            return server, Outcome.SILENT if is_silent else Outcome.REFUSED
+        if dials.winner == server:
+            took_s, round_trip_s = time.monotonic() - began_s, self._probes.round_trip_s(server)
+            self._queued_s = queued_s(took_s, 0.0 if math.isinf(round_trip_s) else round_trip_s)
+        yield from wait(math.inf, lambda: session.is_attached or not session.is_connected)
+        if session.is_attached:
+            yield from self._stay(dials.winner)
+        return dials.winner, session.outcome
+
+    def _stay(self, server: Server) -> Waits[None]:
+        """Wait for the end of an accepted connection, and end it if a nearer server serves."""
+        session, probes = self._session, self._probes
 
         def has_ended() -> bool:
             return not session.is_connected
 
-        while not _is_as_near(round_trip_s, 0.0):
-            yield from _wait(self._return_s * self._random.uniform(1, 2), has_ended)
+        longer_s = min(2 * self._return_s, _RETURN_S_MAX)
+        self._return_s, self._left = longer_s if server == self._left else _RETURN_S, None
+        probes.suspect.clear()
+        round_trip_s = probes.round_trip_s(server)
+        while not is_as_near(round_trip_s, 0.0):
+            yield from wait(self._return_s * self._random.uniform(1, 2), has_ended)
             if has_ended():
                 return
-            self._suspect.clear()
-            nearest = dict((yield from self._find_nearest(has_ended)))
-            if server in nearest:
-                round_trip_s = nearest[server]
-            elif nearest and not _is_as_near(round_trip_s, min(nearest.values())):
-                yield from _wait(_RETURN_S, lambda: has_ended() or session.is_idle)
+            yield from probes.find(self._wait_s, self._dial_s, gives_up=has_ended)
+            if server in (nearest := self._nearest()):
+                round_trip_s = probes.round_trip_s(server)
+            elif nearest and not is_as_near(round_trip_s, probes.round_trip_s(nearest[0])):
+                yield from wait(_RETURN_S, lambda: has_ended() or session.is_idle)
                 if session.is_idle:
-                    self._nearest, self._left = [*nearest.items()], (server, round_trip_s)
-                    session.connection_lost("a nearer server serves")
-        yield from _wait(math.inf, has_ended)
+                    session.connection_lost("a nearer server serves", Outcome.LEFT)
+        yield from wait(math.inf, has_ended)
 
-    def _find_nearest(
-        self, gives_up: Callable[[], bool] = bool
-    ) -> _Waits[list[tuple[Server, float]]]:
-        """The nearest servers that serve, with their round trips, in a random order."""
-        servers = yield from self._look_up()
-        if len(servers) == 1:
-            return [(servers[0], math.inf)]
-        serving = yield from self._probe(servers, gives_up)
-        chosen = [each for each in serving.items() if each[0] not in self._suspect]
-        if not chosen:
-            self._suspect.clear()
-            chosen = [*serving.items()]
-        least_s = min((round_trip_s for _, round_trip_s in chosen), default=0.0)
-        self._random.shuffle(chosen)
-        return [each for each in chosen if _is_as_near(each[1], least_s)]
+    def _successors(self, server: Server) -> list[Server]:
+        """The servers to try after a connection has ended: its neighbours, itself, and the others.
 
-    def _look_up(self) -> _Waits[list[Server]]:
-        """All servers.  Names are looked up each time, so the session follows changes in DNS."""
-        session, names = self._session, self._names
-        hosts = [*session.options.hosts, *session.learned]
-        lookups = names.look_up(hosts)
+        If it is dead, it refuses without a handshake. With TLS, its sessions then spread over all
+        the others, because the nearest one alone may not finish their handshakes in time.
+        """
+        ranked, round_trip_s = self._probes.ranked(), self._probes.round_trip_s
+        near = [each for each in ranked if is_as_near(round_trip_s(each), round_trip_s(server))]
+        others = [each for each in ranked if each not in near]
+        if self._has_tls:
+            self._random.shuffle(others)
+        return sorted(near, key=lambda it: it == server) + others
 
-        def are_done() -> bool:
-            return all(lookup.done() for lookup in lookups)
+    def _nearest(self) -> list[Server]:
+        ranked, round_trip_s = self._probes.ranked(), self._probes.round_trip_s
+        least_s = min(map(round_trip_s, ranked), default=0.0)
+        return [each for each in ranked if is_as_near(round_trip_s(each), least_s)]
 
-        yield from _wait(_LOOKUP_S, are_done)
-        yield from _wait(self._wait_s, lambda: are_done() or bool(names.servers(hosts)))
-        if not (servers := names.servers(hosts)):
-            session.connection_failed(shown(hosts[0]), names.failure(hosts[0]))
-        return servers
+    # --- how long it waits ----------------------------------------------------------------------
 
-    def _probe(
-        self, servers: list[Server], gives_up: Callable[[], bool]
-    ) -> _Waits[dict[Server, float]]:
-        """The round trips of the servers that serve, and that are among the first to say so."""
-        session, wait_s, began_s = self._session, self._wait_s, time.monotonic()
-        probes = {server: self._network.probe(server, wait_s) for server in servers}
-        until_s = began_s + wait_s * (2 if session.options.tls else 1)
-        serving: dict[Server, float] = {}
-        troubles: dict[Server, object] = {}
-        while probes and not gives_up() and (left_s := until_s - time.monotonic()) > 0:
-            yield left_s
-            now_s = time.monotonic()
-            for server in [server for server, probe in probes.items() if probe.done()]:
-                probe = probes.pop(server)
-                if error := _error_of(probe):
-                    troubles[server] = error
-                    continue
-                if probe.result().serves:
-                    serving[server] = probe.result().round_trip_s
-                elif probe.result().reply:
-                    troubles[server] = "the server takes no sessions now"
-                else:
-                    troubles[server] = "the connection was closed"
-                if server in serving and server not in self._suspect:
-                    until_s = min(until_s, now_s + (now_s - began_s) * _NEAR_SHARE + _OTHERS_S)
-                else:  # the server may soon be of use, so silent ones do not get all their time
-                    until_s = min(until_s, now_s + wait_s / 2)
-        if not (serving or session.is_connected or gives_up()):
-            troubles |= dict.fromkeys(probes, TimeoutError("no reply"))
-            # Messages name the last one. A bad certificate says more than a server that is down.
-            for server in sorted(troubles, key=lambda it: not isinstance(troubles[it], _DOWN)):
-                session.connection_failed(str(server), troubles[server])
-        return serving
+    @property
+    def _wait_s(self) -> float:
+        """How long a step without a handshake may take.  That grows, for the sake of slow links."""
+        return _first_wait_s(self._session.timeout_s) * min(max(self._pause_count, 1), 3)
+
+    @property
+    def _dial_s(self) -> float:
+        """How long a connection or a probe may take.
+
+        A handshake may wait for thousands of others. But after a silence, it may also have been
+        swallowed on its way, so there must be time for another.
+        """
+        if not self._has_tls:
+            return self._wait_s
+        if self._has_met_silence:
+            return 2 * self._wait_s
+        return _first_wait_s(self._session.timeout_s) * (6 if self._session.id else 3)
+
+    def _late_s(self, server: Server) -> float:
+        """When a handshake is late.
+
+        After a silence, little of the safe time is left, and the last probes may be outdated.
+        """
+        if self._has_met_silence and not self._pause_count:
+            network_s = HANDSHAKE_ROUND_TRIPS * self._probes.round_trip_s(server)
+            return min(network_s + self._wait_s / 4, self._wait_s)
+        return self._session.answer_s
+
+    def _next_pause_s(self) -> float:
+        """The first pause is none.  Others are random, so that sessions do not retry in step.
+
+        They may grow longer after a whole timeout, when only a cell that is down keeps the session.
+        """
+        session = self._session
+        is_urgent = session.now() < session.lost_at + session.timeout_s * (1 - LOST)
+        pause_s = min(self._pause_s, session.timeout_s * PING * (1 if is_urgent else 2))
+        self._pause_count += 1
+        self._pause_s = 2 * pause_s + _PAUSE_TLS_S if self._has_tls else pause_s + _PAUSE_S
+        return pause_s * self._random.uniform(0.5, 1)
+
+    def _relief_s(self, waited_s: float) -> float:
+        """The pause after a handshake that was in vain, and that has waited so long for its turn.
+
+        A cell that has been down gives each session another timeout, so half of that is safe.
+        """
+        pause_s = min(_RELIEF_FACTOR * waited_s, self._session.timeout_s / 2)
+        return pause_s * self._random.uniform(0.5, 1) if self._has_tls else 0.0
 
 
 def connect_s(hosts: list[Host], timeout_s: float) -> float:
@@ -238,17 +273,3 @@ def connect_s(hosts: list[Host], timeout_s: float) -> float:
 
 def _first_wait_s(timeout_s: float) -> float:
     return max(ANSWER_S_MIN, timeout_s * PING)
-
-
-def _is_as_near(round_trip_s: float, least_s: float) -> bool:
-    return round_trip_s <= least_s * (1 + _NEAR_SHARE) + _NEAR_S
-
-
-def _error_of(ended: Pending[object]) -> BaseException | None:
-    return ConnectionAbortedError("cancelled") if ended.cancelled() else ended.exception()
-
-
-def _wait(seconds: float, is_over: Callable[[], bool] = bool) -> _Waits[None]:
-    until_s = time.monotonic() + seconds
-    while not is_over() and (left_s := until_s - time.monotonic()) > 0:
-        yield left_s

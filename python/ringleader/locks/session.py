@@ -26,10 +26,12 @@ from ringleader._internal.threads import Pool, block_sigpipe, sigpipe_kills, sta
 from ringleader.errors import SessionLost
 from ringleader.limits import CELL_CALLBACK_THREADS_MAX
 from ringleader.locks import wire
-from ringleader.locks._dialer import PROBE, PROBE_REPLY_BYTES_MAX, Answer, Dialer
+from ringleader.locks._dialer import Dialer
 from ringleader.locks._names import Server
+from ringleader.locks._probes import PROBE, PROBE_REPLY_BYTES_MAX, Answer
 from ringleader.locks.options import Options
 from ringleader.locks.protocol.session import ANSWER_S_MIN, CLEANUP_S, Session, Take, log
+from ringleader.locks.protocol.state_log import StateLog
 from ringleader.locks.protocol.steps import Steps
 
 _T = TypeVar("_T")
@@ -100,6 +102,7 @@ class _Connector:
     def __init__(self, options: Options, mutex: AbstractContextManager[object]) -> None:
         self.mutex = mutex
         self.session = Session(options, self, wire.now)
+        self.session.subscribers.append(StateLog(self.session))
         self._socket: socket.socket | None = None
         self._unsent = bytearray()
         self._callbacks = Pool(CELL_CALLBACK_THREADS_MAX, "ringleader.locks callbacks", mutex)
@@ -169,16 +172,18 @@ class _Connector:
     def probe(self, server: Server, wait_s: float) -> Future[Answer]:
         return self._in_thread(partial(_probe, server, wait_s, self.session.options.tls))
 
-    def connect(self, server: Server, wait_s: float) -> Future[None]:
+    def connect(
+        self, server: Server, wait_s: float, answer_s: float, takes: Callable[[], bool]
+    ) -> Future[None]:
         def attach() -> None:
             connected = _connect(server, wait_s, self.session.options.tls)
             connected.setblocking(False)
             with self.mutex:
-                if self.session.ended:
+                if self.session.ended or not takes():
                     connected.close()
                 else:
                     self._socket, self._unsent = connected, bytearray()
-                    self.session.connection_made(str(server), wait_s)
+                    self.session.connection_made(str(server), answer_s)
 
         return self._in_thread(attach)
 
@@ -275,10 +280,12 @@ def _connect(server: Server, wait_s: float, tls: ssl.SSLContext | None) -> socke
 
 
 def _probe(server: Server, wait_s: float, tls: ssl.SSLContext | None) -> Answer:
+    began_s = time.monotonic()
     with _connect(server, wait_s, tls) as connected:
         asked_s = time.monotonic()
         connected.sendall(PROBE)
-        return Answer(connected.recv(PROBE_REPLY_BYTES_MAX), time.monotonic() - asked_s)
+        reply = connected.recv(PROBE_REPLY_BYTES_MAX)
+        return Answer(reply, time.monotonic() - asked_s, asked_s - began_s)
 
 
 _running: set[_Connector] = set()

@@ -10,16 +10,18 @@ import asyncio
 import inspect
 import math
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import closing, nullcontext, suppress
 from functools import partial
 from typing import TypeVar, cast
 
 from ringleader.locks import wire
-from ringleader.locks._dialer import PROBE, PROBE_REPLY_BYTES_MAX, Answer, Dialer
+from ringleader.locks._dialer import Dialer
 from ringleader.locks._names import Server
+from ringleader.locks._probes import PROBE, PROBE_REPLY_BYTES_MAX, Answer
 from ringleader.locks.options import Options
 from ringleader.locks.protocol.session import Session, Take, log
+from ringleader.locks.protocol.state_log import StateLog
 from ringleader.locks.protocol.steps import Steps
 
 _T = TypeVar("_T")
@@ -67,6 +69,7 @@ class _Connector:
     def __init__(self, options: Options) -> None:
         self._loop = asyncio.get_running_loop()
         self.session = Session(options, self, wire.now)
+        self.session.subscribers.append(StateLog(self.session))
         self._dialer = Dialer(self.session, self)
         self._connection: _Connection | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -122,9 +125,19 @@ class _Connector:
 
         return self._in_task(ask())
 
-    def connect(self, server: Server, wait_s: float) -> asyncio.Task[None]:
+    def connect(
+        self, server: Server, wait_s: float, answer_s: float, takes: Callable[[], bool]
+    ) -> asyncio.Task[None]:
+        def on_made(connection: _Connection) -> None:
+            if self.session.ended or not takes():
+                connection.transport.abort()
+            else:
+                self._connection = connection
+                self.session.connection_made(str(server), answer_s)
+                self._tick()
+
         async def attach() -> None:
-            await self._open(_Connection(self, server, wait_s), server, wait_s)
+            await self._open(_Connection(self, on_made), server, wait_s)
 
         return self._in_task(attach())
 
@@ -137,7 +150,7 @@ class _Connector:
     ) -> asyncio.Transport:
         tls = self.session.options.tls
         name = server.host[0] if tls else None
-        async with asyncio.timeout(wait_s * (2 if tls else 1)):
+        async with asyncio.timeout(wait_s):
             transport, _ = await self._loop.create_connection(
                 lambda: protocol, *server.address, ssl=tls, server_hostname=name
             )
@@ -156,14 +169,6 @@ class _Connector:
             self._tick()
 
     # --- connections ----------------------------------------------------------------------------
-
-    def on_made(self, connection: _Connection, server: Server, wait_s: float) -> None:
-        if self.session.ended or self.session.is_connected:
-            connection.transport.abort()
-        else:
-            self._connection = connection
-            self.session.connection_made(str(server), wait_s)
-            self._tick()
 
     def on_data(self, connection: _Connection, data: bytes) -> None:
         if connection is self._connection:
@@ -192,7 +197,8 @@ class _Connector:
 
 class _Probe(asyncio.Protocol):
     def __init__(self, answer: asyncio.Future[Answer]) -> None:
-        self.answer, self._asked_s = answer, 0.0
+        self.answer = answer
+        self._began_s = self._asked_s = time.monotonic()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._asked_s = time.monotonic()
@@ -200,8 +206,8 @@ class _Probe(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if not self.answer.done():
-            took_s = time.monotonic() - self._asked_s
-            self.answer.set_result(Answer(data[:PROBE_REPLY_BYTES_MAX], took_s))
+            times = time.monotonic() - self._asked_s, self._asked_s - self._began_s
+            self.answer.set_result(Answer(data[:PROBE_REPLY_BYTES_MAX], *times))
 
     def connection_lost(self, error: Exception | None) -> None:
         if error and not self.answer.done():  # in TLS 1.3, a refused certificate is reported here
@@ -212,12 +218,12 @@ class _Probe(asyncio.Protocol):
 class _Connection(asyncio.Protocol):
     transport: asyncio.Transport
 
-    def __init__(self, connector: _Connector, server: Server, wait_s: float) -> None:
-        self._connector, self._server, self._wait_s = connector, server, wait_s
+    def __init__(self, connector: _Connector, on_made: Callable[[_Connection], None]) -> None:
+        self._connector, self._on_made = connector, on_made
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
-        self._connector.on_made(self, self._server, self._wait_s)
+        self._on_made(self)
 
     def data_received(self, data: bytes) -> None:
         self._connector.on_data(self, data)

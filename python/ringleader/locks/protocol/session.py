@@ -20,6 +20,7 @@ import math
 from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from enum import Enum, auto
 from struct import Struct
 from typing import Literal, Protocol, TypeAlias
 
@@ -65,6 +66,23 @@ _WRITES = frozenset(
         Op.MULTI,
     )
 )
+
+
+class Outcome(Enum):
+    """How an attempt to use a server has ended."""
+
+    #: The server has refused or closed the connection before it accepted the session.
+    REFUSED = auto()
+    #: It has not accepted the session in time.
+    SILENT = auto()
+    #: It has accepted the session, but the connection has ended before the first ping's answer.
+    DROPPED = auto()
+    #: The connection has worked, and then ended.
+    BROKEN = auto()
+    #: The connection has ended while the answer to a ping was late.
+    UNANSWERED = auto()
+    #: The session has left for a nearer server.
+    LEFT = auto()
 
 
 class Transport(Protocol):
@@ -139,9 +157,8 @@ class Session:
     newest       for each lock, the last exclusive claim that was made and is not withdrawn.
     learned      the servers that the cell has moved to.
     next_pong    set when the next ping is answered.
-    failure      why the last connection failed: a `TimeoutError` if its server was silent.
-    trouble      the same with the name of the server, for messages.
-    was_unanswered  the last connection ended while the answer to a ping was late.
+    outcome      how the last connection has ended.
+    trouble      the last server that has failed and why, for messages.
     """
 
     def __init__(self, options: Options, transport: Transport, now: Callable[[], float]) -> None:
@@ -157,12 +174,13 @@ class Session:
         self.subscribers: list[Subscriber] = []
         self.learned: list[Host] = []
         self.next_pong = Signal()
-        self.failure: object = None
+        self.outcome = Outcome.REFUSED
         self.trouble = "no reply"
-        self.was_unanswered = False
         #: Whether there is a connection, and whether its server has accepted the session.
         self.is_connected = self.is_attached = False
         self._server = ""
+        #: Whether the present connection has had the answer to a ping.
+        self._has_worked = False
         self._secret = bytes(jute.PASSWORD_BYTES)
         self._xid = self._zxid = 0
         self._received = bytearray()
@@ -187,6 +205,11 @@ class Session:
     def is_idle(self) -> bool:
         """Whether the connection works, and no request or ping waits for its reply."""
         return self.is_attached and not self._calls and self._answer_by == math.inf
+
+    @property
+    def answer_s(self) -> float:
+        """How long a server may take to answer a ping."""
+        return max(ANSWER_S_MIN, self.timeout_s * _ANSWER)
 
     def path(self, given: str) -> bytes:
         """The server's path for a user's path."""
@@ -383,13 +406,12 @@ class Session:
         self.transport.write(jute.buffer(hello + jute.buffer(self._secret) + b"\0"))
 
     def connection_failed(self, server: str, why: object) -> None:
-        self.failure, self.trouble = why, f"{server}: {str(why) or 'timed out'}"
+        self.trouble = f"{server}: {str(why) or 'timed out'}"
         log.info("session %#x: %s", self.id, self.trouble)
 
-    def connection_lost(self, why: object) -> None:
+    def connection_lost(self, why: object, outcome: Outcome | None = None) -> None:
         if self.is_connected:
-            is_late = self.now() >= self._asked_s + ANSWER_S_MIN
-            self.was_unanswered = self._answer_by < math.inf and is_late
+            self.outcome = outcome or self._outcome_of(why)
             self.connection_failed(self._server, why)
             self._disconnect()
             self.transport.abort()
@@ -429,8 +451,17 @@ class Session:
                 call()
         return min(times) - now_s
 
+    def _outcome_of(self, why: object) -> Outcome:
+        is_timeout = isinstance(why, TimeoutError)
+        if not self.is_attached:
+            return Outcome.SILENT if is_timeout else Outcome.REFUSED
+        is_late = self._answer_by < math.inf and self.now() >= self._asked_s + ANSWER_S_MIN
+        if is_timeout or is_late:
+            return Outcome.UNANSWERED
+        return Outcome.BROKEN if self._has_worked else Outcome.DROPPED
+
     def _disconnect(self) -> None:
-        self.is_connected = self.is_attached = False
+        self.is_connected = self.is_attached = self._has_worked = False
         self._answer_by, self._received = math.inf, bytearray()
         for subscriber in self.subscribers:
             subscriber.on_disconnect()
@@ -458,7 +489,7 @@ class Session:
         if now_s < self._asked_s + every_s:
             return self._asked_s + every_s
         self._asked_s = now_s
-        self._answer_by = now_s + max(ANSWER_S_MIN, self.timeout_s * _ANSWER)
+        self._answer_by = now_s + self.answer_s
         if self.is_ours:
             self.transport.write(_HEAD.pack(8, Xid.PING, Op.PING))
         else:  # a follower of ZooKeeper answers pings even if it is cut off from its leader
@@ -473,6 +504,11 @@ class Session:
             self._on_pong()
 
     def _on_pong(self) -> None:
+        self._has_worked = True
+        self._confirm()
+
+    def _confirm(self) -> None:
+        """A server has answered the last ping or connect request."""
         self.check_clock()  # a process that was stopped reports the gap before it is safe again
         self._answer_by, self._heard_s = math.inf, self.now()
         if not self.is_closing:
@@ -494,7 +530,7 @@ class Session:
             return
         self.id, self._secret, self.timeout_s = id, secret, timeout_ms / 1000
         self.is_attached = True
-        self._on_pong()
+        self._confirm()
         credentials = [*self.options.credentials]
         if password := self.options.password:
             own = f"{self.options.user}:{password}"
