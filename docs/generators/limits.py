@@ -140,6 +140,8 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "{CELL_SEQUENCERS_MAX} sequencers, {CELL_MULTI_ACL_BYTES_MAX} of ACLs, one new quota",
             "the levels of a path with a quota": "{CELL_QUOTA_DEPTH_MAX}",
             "a lock-delay": "{CELL_DELAY_MS_MAX}",
+            "the slots that `ringleader lock --once` remembers for a lock": "{ONCE_SLOTS_MAX}",
+            "the name of such a slot": "{ONCE_SLOT_BYTES_MAX}",
         },
     ),
     "## Replicated objects": (

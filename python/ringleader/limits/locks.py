@@ -86,3 +86,6 @@ CELL_CHECKPOINT_ITEMS: Final = 4_000
 #: again until the client's started requests are answered.
 CELL_DRAIN_STEPS: Final = 40
 CELL_DRAIN_STEP_S: Final = 0.025
+#: The slots that `ringleader lock --once` remembers for one lock, and the length of one.
+ONCE_SLOTS_MAX: Final = 1_000
+ONCE_SLOT_BYTES_MAX: Final = 64

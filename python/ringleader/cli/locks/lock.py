@@ -11,9 +11,16 @@ from typing import Any
 import click
 
 from ringleader.cli.locks.options import Connector, cell_options, duration
-from ringleader.cli.locks.supervisor import EXIT_SIGNAL, PASSED_ON, Supervisor, on_signals
+from ringleader.cli.locks.slots import DoneSlots, slot_name
+from ringleader.cli.locks.supervisor import (
+    EXIT_LOST,
+    EXIT_SIGNAL,
+    PASSED_ON,
+    Supervisor,
+    on_signals,
+)
 from ringleader.cli.progress import working
-from ringleader.errors import LockTimeout
+from ringleader.errors import CellError, LockTimeout
 from ringleader.locks.lock import NAMES
 from ringleader.locks.protocol.session import CLEANUP_S
 from ringleader.locks.wire import now
@@ -34,6 +41,13 @@ EXIT_TAKEN = 75
     metavar="TIME",
     help="If a holder's session expires, the lock stays taken for this time; at most 60s.",
 )
+@click.option(
+    "--once",
+    "slot",
+    type=slot_name,
+    metavar="SLOT",
+    help="Skip the command if it has already succeeded with this SLOT, such as the date and hour.",
+)
 @click.option("--data", help="Text for `cell holders` to show.  [default: HOSTNAME:PID]")
 @click.option(
     "--like",
@@ -48,6 +62,7 @@ def lock(
     path: str,
     command: tuple[str, ...],
     wait: float | None,
+    slot: bytes | None,
     data: str | None,
     **options: Any,
 ) -> None:
@@ -59,13 +74,19 @@ def lock(
     the processes of ringleader are killed, the command gets SIGKILL at once. On Linux, so do the
     children whose environment is intact and readable.
 
-    Exit codes: the command's, or 128 and its signal; 2 refused; 75 not acquired within --wait; 76
-    the lock was lost or in doubt; 126 the command cannot be run; 127 it was not found.
+    With --once, a run counts only if the command exits with 0. The znode PATH/done keeps the slots
+    of the last 1,000 such runs.
+
+    Exit codes: the command's, or 128 and its signal; 0 also if it was skipped; 2 refused; 75 not
+    acquired within --wait; 76 the lock was lost or in doubt, or the slot could not be recorded; 126
+    the command cannot be run; 127 it was not found.
     """
     if not hasattr(os, "fork"):
         raise click.UsageError("This command needs Linux or another Unix.")
     if not command[0]:
         raise click.UsageError("The command is empty.")
+    if slot and options["shared"]:
+        raise click.UsageError("--once needs an exclusive lock, so it cannot go with --shared.")
     label = os.fsencode(f"{socket.gethostname()}:{os.getpid()}" if data is None else data)
     supervisor = Supervisor(command)
     on_signals(PASSED_ON, lambda number: sys.exit(EXIT_SIGNAL + number))  # withdraws the claim
@@ -79,4 +100,17 @@ def lock(
             click.echo(error, err=True)
             cell.close(CLEANUP_S)
             sys.exit(EXIT_TAKEN)
-        sys.exit(supervisor.run(held, cell.timeout))
+        if slot is None:
+            sys.exit(supervisor.run(held, cell.timeout))
+        if slot in (done := DoneSlots(cell, path)):
+            if sys.stderr.isatty():  # cron would mail it
+                click.echo(f"Skipped: the slot {os.fsdecode(slot)} of {path} is done.", err=True)
+            return
+        if code := supervisor.run(held, cell.timeout):
+            sys.exit(code)
+        try:
+            done.add(slot)
+        except CellError as error:
+            words = "the command has succeeded, but may run again, because its slot is not recorded"
+            click.echo(f"Error: {words}: {error}", err=True)
+            sys.exit(EXIT_LOST)
