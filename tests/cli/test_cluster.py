@@ -230,6 +230,7 @@ def test_up_runs_shows_and_stops(
     for words in ("Ready after", "eu-1", f"redis-cli -c -p {base_port}", "linearizable"):
         assert words in text, text
     assert f"In a browser: http://127.0.0.1:{base_port + 200}/" in text
+    assert f"The lock service: 127.0.0.1:{base_port + 300},127.0.0.1:{base_port + 301}," in text
     seen = json.loads(run("status", "--dir", "c", "--json").stdout)
     assert [node["name"] for node in seen["nodes"]] == ["eu-1", "us-1", "ap-1"]
     assert all(node["alive"] for node in seen["nodes"])

@@ -1,4 +1,4 @@
-"""The manual's fixture for pytest works, also for several runs at once."""
+"""The manual's fixtures for pytest work, also for several runs at once."""
 
 from __future__ import annotations
 
@@ -21,3 +21,12 @@ def test_two_runs_of_the_fixture_get_their_own_ports(tmp_path: Path) -> None:
     ):
         assert (one.wait(), other.wait()) == (0, 0)
     assert len({it.read_text("utf-8") for it in tmp_path.glob("*/*0/cluster.toml")}) == 2
+
+
+@pytest.mark.ci
+def test_the_fixtures_for_locks_and_owners(tmp_path: Path) -> None:
+    page = (ROOT / "docs/howto/testing.md").read_text("utf-8")
+    (tmp_path / "test_app.py").write_text(page.split("```")[3].removeprefix("python"), "utf-8")
+    command = [sys.executable, "-m", "pytest", "-q", "-Werror", "test_app.py", "--basetemp", "run"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, encoding="utf-8")
+    assert (done.returncode, "2 passed" in done.stdout) == (0, True), done.stdout

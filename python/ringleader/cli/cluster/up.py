@@ -208,7 +208,8 @@ async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json
     config = current_config(cluster.config)
     begun = time.monotonic()
     out.print(
-        f"Starting {len(cluster.names)} nodes in {', '.join(config.dcs)}: "
+        f"Starting {len(cluster.names)} node{'s' * (len(cluster.names) != 1)} "
+        f"in {', '.join(config.dcs)}: "
         f"{config.shards} shard{'s' * (config.shards != 1)} "
         f"by {config.consensus}, in {cluster.directory}"
     )
@@ -237,6 +238,7 @@ async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json
     first = next((node for node in seen["nodes"] if node["alive"]), seen["nodes"][0])
     out.print(f"In a browser: {page_address(first['host'], first['http_port'])}", soft_wrap=True)
     if seen["locks"]:
+        out.print(f"The lock service: {seen['locks']['hosts']}", soft_wrap=True)
         # Not indented, and not in the live view, which would cut it: it has to survive pasting.
         out.print("\nTo run a command under a lock, paste this into another terminal:")
         out.print(lock_command(config), end="\n\n", soft_wrap=True)
