@@ -4,20 +4,26 @@
 
 Nine workers own 256 partitions in three datacenters, with the guides' round trips, TLS and the
 default timeout. Each fault strikes each datacenter once. The costs are measured with 100 workers in
-this process, 1,024 partitions and one node. Needs Linux and root.
+this process, 1,024 partitions and one node, in the median of five changes. They include what the
+sessions spend on pings meanwhile. Needs Linux and root.
 """
 
 from __future__ import annotations
 
 import argparse
+import itertools
 import signal
 import sys
 import tempfile
 import time
 import timeit
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from statistics import median
+from unittest.mock import patch
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests"))
 
@@ -25,7 +31,9 @@ from cluster.cell_servers import cell_of, ready
 from cluster.fleet import Fleet, cut, fleet_in, settle
 from cluster.processes import wait_until
 
-from ringleader import HashRing, live
+from ringleader import live
+from ringleader.locks.protocol.calls import Call
+from ringleader.locks.protocol.session import Session
 
 
 def stop(fleet: Fleet, name: str, how: signal.Signals = signal.SIGTERM) -> None:
@@ -67,39 +75,57 @@ def gaps(folder: Path, workers_each: int, timeout_s: float, struck: list[str]) -
 
 
 def costs(folder: Path, count: int) -> None:
-    gained: list[int] = []
+    gained_s: list[float] = []
+    requests = itertools.count()
+    send = Session.send
+
+    def counted(session: Session, *batch: Call) -> None:
+        for _ in batch:
+            next(requests)
+        send(session, *batch)
+
     with cell_of(folder, 1) as hosts, ExitStack() as stack:
         ready(hosts)
+        stack.enter_context(patch.object(Session, "send", counted))
+        owners: dict[str, live.Owner] = {}
 
-        def start(name: str) -> live.Owner:
-            owner = live.own(
-                hosts, "/a", name, partitions=1024, on_gain=lambda number, _: gained.append(number)
-            )
-            return stack.enter_context(owner)
+        def on_gain(partition: int, token: int) -> None:
+            gained_s.append(time.monotonic())
 
-        def settled() -> None:
-            ring = HashRing([*owners])
-            due = [(owners[ring[str(number)]], number) for number in range(1024)]
+        def start(name: str) -> None:
+            owner = live.own(hosts, "/a", name, partitions=1024, on_gain=on_gain)
+            owners[name] = stack.enter_context(owner)
 
-            def all_own() -> bool:
-                owned = {owner: owner.owned for owner in owners.values()}
-                return all(number in owned[owner] for owner, number in due)
+        def start_all() -> None:
+            with ThreadPoolExecutor(count) as pool:
+                [*pool.map(start, [f"worker-{number}" for number in range(count)])]
 
-            wait_until(all_own, "all partitions are owned", 300, step=0.5)
+        def is_settled() -> bool:
+            sizes = [len(owner.owned) for owner in owners.values()]
+            return sum(sizes) == 1024 and max(sizes) - min(sizes) <= 1
 
-        owners = {f"worker-{number}": start(f"worker-{number}") for number in range(count)}
-        settled()
-        used_s, moved = [], []
+        def measured(change: Callable[[], object]) -> tuple[float, ...]:
+            gained_s.clear()
+            began_s, sent = time.monotonic(), next(requests)
+            cpu_s = time.process_time() - time.thread_time()  # of all threads but this one
+            change()
+            wait_until(is_settled, "all workers have their shares", 300, step=0.25)
+            time.sleep(0.5)  # for the last writes, and the reads that follow them
+            cpu_s = time.process_time() - time.thread_time() - cpu_s
+            return gained_s[-1] - began_s, len(gained_s), cpu_s * 1000, next(requests) - sent
+
+        def show(title: str, runs: list[tuple[float, ...]]) -> None:
+            took_s, loads, cpu_ms, sent = map(median, zip(*runs, strict=True))
+            each = f"{cpu_ms / count:.1f} ms of CPU and {sent / count:.1f} requests for each worker"
+            print(f"{title}: {loads:g} loads within {took_s:.2f} s, with {each}")
+
+        show(f"{count} workers start together", [measured(start_all)])
+        stops, starts = [], []
         for name in [*owners][:5]:
-            gained.clear()
-            began_s = time.process_time() - time.thread_time()  # of all threads but this one
-            owners.pop(name).close()
-            settled()
-            used_s.append(time.process_time() - time.thread_time() - began_s)
-            moved.append(len(gained))
-        each_ms = median(used_s) / count * 1000
-        print(f"one of {count} workers stops: {each_ms:.1f} ms of CPU in each other worker")
-        print(f"partitions that move then: {min(moved)} to {max(moved)} of 1,024")
+            stops.append(measured(owners.pop(name).close))
+            starts.append(measured(partial(start, name)))
+        show("one of them stops", stops)
+        show("one more starts", starts)
         owner = owners.popitem()[1]
         key = next(key for key in map(str, range(10**6)) if owner.token(key))
         timer = timeit.Timer(

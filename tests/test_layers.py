@@ -134,7 +134,7 @@ MAY_IMPORT: dict[str, set[str]] = {
         for name in ("polars", "duckdb", "spark", "dask")
     },
     "cli": {
-        *("containers", "availability", "locks", "node", "replicated", "sim"),
+        *("containers", "availability", "live", "locks", "node", "replicated", "sim"),
         *(ALL_RUNTIME - {"consensus"} | STORE | LOCKS | SCENARIOS),
     },
     "__main__": {"cli"},

@@ -28,6 +28,7 @@ from cluster.releases import (
     SEVENTH,
     SIXTH,
     TENTH,
+    THIRTEENTH,
     TWELFTH,
     release,
 )
@@ -64,7 +65,7 @@ def surface(source: Path) -> set[str]:
 
 
 @pytest.mark.soak
-@pytest.mark.ci(f"{TWELFTH}-ringleader.HashRing.handoffs(limit=)")
+@pytest.mark.ci(f"{THIRTEENTH}-ringleader.live.own(on_loss=)")
 @pytest.mark.parametrize(
     ("commit", "sample"),
     [
@@ -78,6 +79,7 @@ def surface(source: Path) -> set[str]:
         (TENTH, "ringleader.HashRing.set_nodes"),
         (ELEVENTH, "ringleader.HashRing.handoffs(limit=)"),
         (TWELFTH, "ringleader.HashRing.handoffs(limit=)"),
+        (THIRTEENTH, "ringleader.live.own(on_loss=)"),
     ],
 )
 def test_methods_arguments_and_flags_stay(tmp_path: Path, commit: str, sample: str) -> None:

@@ -7,12 +7,14 @@ machine.
 from __future__ import annotations
 
 import json
+import os
 import signal
 import subprocess
 import sys
 import time
 from collections import defaultdict
 from contextlib import contextmanager, suppress
+from functools import cached_property
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -21,6 +23,7 @@ from cluster import wan
 from cluster.cell_servers import secure
 from cluster.cells import CellCluster
 from cluster.processes import inside, wait_until
+from cluster.releases import THIRTEENTH, release
 from support.needs import give_up
 
 from ringleader import HashRing
@@ -66,33 +69,67 @@ class Notes:
 
 
 class Fleet:
-    def __init__(self, cluster, partitions, timeout_s, bug=""):
-        self.cluster, self.network, self.partitions = cluster, cluster.network, partitions
-        self.processes, self._notes = {}, {}
-        self._arguments = [cluster.directory, partitions, timeout_s, bug]
+    """Workers of the lock service at `hosts`.  Those of a `cluster` run in their datacenters.
 
-    def start(self, name):
-        hosts = ",".join(f"{node.host}:{node.locks_port}" for node in self.cluster.nodes.values())
-        namespace = self.network.namespace(name.partition("-")[0])
-        command = [*inside(namespace), sys.executable, "-P", WORKER, hosts, name]
-        command += map(str, self._arguments)
-        process = self.processes[name] = subprocess.Popen(command, pass_fds=[namespace])
-        self._notes[process] = Notes(self.cluster.directory / f"{name}-{process.pid}.seen")
+    processes   the running workers, by their names.
+    sick        the names of those that cannot load, with the number of locks that they keep.
+    released    the names of those that run the code of 0.11.0.
+    """
+
+    def __init__(self, folder, hosts, partitions, timeout_s, cluster=None, bug=""):
+        self.folder, self.hosts, self.partitions = folder, hosts, partitions
+        self.cluster, self.network = cluster, cluster and cluster.network
+        self.processes, self.sick, self.released = {}, {}, set()
+        self._notes, self._timeout_s, self._bug = {}, timeout_s, bug
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        for name in [*self.processes]:
+            self.end(name, signal.SIGKILL)
+
+    def start(self, name, sickness="", is_released=False):
+        namespaces = [self.network.namespace(name.partition("-")[0])] if self.network else []
+        arguments = self.folder, self.partitions, self._timeout_s, sickness or self._bug
+        command = [*inside(*namespaces), sys.executable, "-P", WORKER, self.hosts, name]
+        command += map(str, arguments)
+        environment = os.environ.copy()
+        if is_released:
+            environment |= {"PYTHONPATH": str(self._release), "RINGLEADER_PURE": "1"}
+            self.released.add(name)
+        if sickness:
+            self.sick[name] = int(sickness == "hangs")
+        process = subprocess.Popen(command, pass_fds=namespaces, env=environment)
+        self.processes[name] = process
+        self._notes[process] = Notes(self.folder / f"{name}-{process.pid}.seen")
+
+    @cached_property
+    def _release(self):
+        return release(THIRTEENTH, self.folder / "released")
 
     def end(self, name, how):
         process = self.processes.pop(name)
         process.send_signal(how)
+        self.sick.pop(name, None)
+        self.released.discard(name)
         return process.wait(120)
 
     def is_settled(self):
-        """Whether each running worker owns exactly the partitions that the ring gives it."""
-        ring, now_s = HashRing([*self.processes]), time.monotonic()
+        """Whether each running worker owns its share, and only hung handlers keep partitions."""
+        owned, now_s = {}, time.monotonic()
         for name, process in self.processes.items():
             (notes := self._notes[process]).update()
-            due = {str(each) for each in range(self.partitions) if ring[str(each)] == name}
-            if notes.asked_s < now_s - 1 or notes.owned.keys() != due:
+            if notes.asked_s < now_s - 1:
                 return False
-        return True
+            if name not in self.sick:
+                owned[name] = notes.owned.keys()
+        if self.released & self.processes.keys():
+            ring, numbers = HashRing([*self.processes]), [*map(str, range(self.partitions))]
+            return all(owned[name] == {n for n in numbers if ring[n] == name} for name in owned)
+        sizes = [*map(len, owned.values())]
+        served = self.partitions - sum(self.sick.values())
+        return len(set().union(*owned.values())) == served and max(sizes) - min(sizes) <= 1
 
     def terms(self):
         """For each partition, its terms by their tokens."""
@@ -119,7 +156,7 @@ class Fleet:
 
 
 def settle(fleet):
-    wait_until(fleet.is_settled, "each partition is where the ring puts it", 120)
+    wait_until(fleet.is_settled, "each worker has its share", 120)
 
 
 @contextmanager
@@ -161,9 +198,6 @@ def fleet_in(folder, partitions, timeout_s, bug=""):
         settings["timing"] = {"election_ms": 1000}
         with CellCluster(folder, dict.fromkeys(network.dcs, 1), settings, network) as cluster:
             cluster.whole()
-            fleet = Fleet(cluster, partitions, timeout_s, bug)
-            try:
+            hosts = ",".join(f"{node.host}:{node.locks_port}" for node in cluster.nodes.values())
+            with Fleet(cluster.directory, hosts, partitions, timeout_s, cluster, bug) as fleet:
                 yield fleet
-            finally:
-                for name in [*fleet.processes]:
-                    fleet.end(name, signal.SIGKILL)

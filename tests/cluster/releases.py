@@ -32,8 +32,10 @@ TENTH = "671bf445"
 ELEVENTH = "87cab568"
 #: The tenth release, 0.10.0.  It knows level 10 too.
 TWELFTH = "859ab747"
+#: The eleventh release, 0.11.0.  It knows level 10 too.
+THIRTEENTH = "7fe9a7bb"
 #: .ci/run compares the kernels with those of this release.
-LAST = TWELFTH
+LAST = THIRTEENTH
 
 
 def unpack(archive: bytes, folder: Path) -> None:

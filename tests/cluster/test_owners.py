@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import json
 import re
 import subprocess
 import sys
 import threading
+import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 import pytest
+from click.testing import CliRunner
 from cluster.cell_servers import Relay, cell_of, ready, zookeeper_in
 from cluster.processes import ROOT, inside, wait_until
 
-from ringleader import HashRing, Node, errors, live, locks
+from ringleader import Node, errors, live, locks
+from ringleader.cli.app import app
 from ringleader.live import aio
 
 pytestmark = pytest.mark.soak
@@ -64,32 +68,47 @@ def workers(hosts, path):
     wait_until(lambda: set(threading.enumerate()) <= before, "the threads have ended", step=0.005)
 
 
-def share(name, *names, count=16):
-    ring = HashRing([name, *names])
-    return {number for number in range(count) if ring[str(number)] == name}
-
-
 def owns(owner, partitions):
     wait_until(lambda: owner.owned.keys() == {*partitions}, f"it owns {partitions}", step=0.005)
 
 
+def have(owners, *sizes):
+    """Wait until the workers serve so many partitions, in any order."""
+
+    def is_so():
+        return sorted(len(owner.owned) for owner in owners) == sorted(sizes)
+
+    wait_until(is_so, f"their shares are {sizes}", step=0.005)
+
+
+def fail(partition, token):
+    raise OSError("the database is down")
+
+
+def shown(hosts, path, *flags):
+    done = CliRunner().invoke(app, ["cell", "owners", path, "--hosts", hosts, *flags])
+    return json.loads(done.output) if flags else done.output
+
+
 @pytest.mark.daily("ours")
-def test_a_change_moves_only_what_the_ring_moves(hosts, path, workers):
+def test_a_worker_that_comes_or_goes_moves_only_its_share(hosts, path, workers):
     router = workers.enter_context(live.route(hosts, path))
     with pytest.raises(errors.EmptyRingError, match="no worker"):
         router.owner("key")
     a = workers.start("a")
     owns(a, range(16))
     tokens, b = a.owned, workers.start("b")
-    owns(b, moved := share("b", "a"))
-    assert 0 < len(moved) < 16
-    assert a.owned == {number: tokens[number] for number in share("a", "b")}
-    wait_until(lambda: {router.owner(key).name for key in range(99)} == {"a", "b"}, "it routes")
+    have([a, b], 8, 8)
+    moved = b.owned.keys()
+    assert a.owned == {number: tokens[number] for number in tokens.keys() - moved}
+    due = ["a" if a.token(key) else "b" for key in range(99)]
+    wait_until(lambda: [router.owner(key).name for key in range(99)] == due, "it routes")
+    assert (a.ready, a.state, router.state) == (True, "safe", "safe")
     for key in [*range(99), "text", b"bytes"]:
         owner, other = (a, b) if router.owner(key).name == "a" else (b, a)
         assert (owner.token(key), other.token(key)) == (owner.owned[owner.partition(key)], None)
     b.close()
-    assert b.owned == {}
+    assert (b.owned, b.ready, b.state) == ({}, False, "lost")
     owns(a, range(16))
     story = [("gain", "a"), ("release", "a"), ("gain", "b"), ("release", "b"), ("gain", "a")]
     for number in range(16):
@@ -142,6 +161,136 @@ def test_a_partition_whose_state_cannot_be_loaded_is_tried_again(workers, caplog
     assert ("the database is down" in caplog.text, workers.events) == (True, {})
 
 
+@pytest.mark.daily("ours")
+def test_a_worker_that_cannot_load_gives_its_partition_back_and_is_not_ready(workers, caplog):
+    owns(a := workers.start("a"), range(16))
+    sick = workers.start("b", on_gain=fail)
+    wait_until(lambda: "on_gain failed for partition" in caplog.text, "it has tried", step=0.005)
+    owns(a, range(16))
+    assert (a.ready, sick.ready) == (True, False)
+    assert [number for number in range(16) if len(workers.events[number]) > 1] == [15]
+
+
+@pytest.mark.daily("ours")
+def test_a_worker_without_a_share_is_ready(workers):
+    owns(workers.start("a", partitions=1), [0])
+    spares = [workers.start(node, partitions=1) for node in ("b", Node("c", weight=0))]
+    wait_until(lambda: all(each.ready for each in spares), "they are ready", step=0.005)
+    assert [each.owned for each in spares] == [{}, {}]
+
+
+@pytest.mark.daily("ours")
+def test_workers_of_one_address_are_reported(workers, caplog):
+    have([workers.start(Node(name, address="web:80")) for name in "ab"], 8, 8)
+    assert caplog.text.count("the workers a, b have the same address web:80") == 2
+
+
+@pytest.mark.ci("ours")
+def test_an_operator_sees_what_nobody_serves(hosts, path, workers, caplog):
+    assert "no worker has ever" in shown(hosts, path)
+    owns(a := workers.start("a"), range(16))
+    may_end = threading.Event()
+    b = workers.start("b", on_gain=lambda *_: may_end.wait(), timeout=SHORT_S)
+    workers.callback(may_end.set)
+    wait_until(lambda: "partition 15 has run for more than 2 s" in caplog.text, "it is logged")
+    assert (len(a.owned), b.ready) == (15, False)
+    assert shown(hosts, path).splitlines() == [
+        "worker  weight  address  state        assigned  served",
+        "a       1       -        serving      15        15",
+        "b       1       -        not serving  1         0",
+        "",
+        "Partitions that are served: 15 of 16",
+        "",
+        "assigned to  not served because        partitions",
+        "b            on_gain has not returned  15",
+    ]
+    may_end.set()
+    have([a, b], 8, 8)
+    wait_until(lambda: not shown(hosts, path, "--json")["unserved"], "all are served")
+    a.close()
+    b.close()
+    assert shown(hosts, path).splitlines()[-1].split(maxsplit=1) == [
+        "-",
+        "there is no worker  0-15",
+    ]
+
+
+@pytest.mark.ci("ours")
+def test_a_first_worker_that_hangs_keeps_only_what_its_threads_have_begun(workers):
+    began, may_end = [], threading.Event()
+
+    def hang(partition, token):
+        began.append(partition)
+        may_end.wait()
+
+    workers.start("a", partitions=64, on_gain=hang, timeout=SHORT_S)
+    workers.callback(may_end.set)
+    wait_until(lambda: len(began) == 16, "all its threads hang")
+    owns(workers.start("b", partitions=64), {*range(64)} - {*began})
+
+
+@pytest.mark.ci("ours")
+def test_a_stopping_worker_serves_each_partition_until_its_turn(hosts, path, workers):
+    turns = threading.Semaphore(0)
+    a = workers.start("a", partitions=96, on_release=lambda *_: turns.acquire())
+    b, router = workers.start("b", partitions=96), workers.enter_context(live.route(hosts, path))
+    turns.release(48)
+    have([a, b], 48, 48)
+    while turns.acquire(blocking=False):  # b may have got some that a had not loaded yet
+        pass
+
+    def routed():
+        return {a.partition(key) for key in range(2000) if router.owner(key).name == "a"}
+
+    with ThreadPoolExecutor() as pool, ExitStack() as stack:
+        stack.callback(turns.release, 48)
+        pool.submit(a.close)
+        for left in (32, 16):
+            have([a, b], left, 80 - left)
+            wait_until(lambda: routed() == a.owned.keys(), "the router follows")
+            assert not a.ready
+            turns.release(16)
+    owns(b, range(96))
+
+
+@pytest.mark.ci("ours")
+def test_an_invalid_assignment_is_replaced(hosts, path, workers, caplog):
+    cell = workers.enter_context(locks.connect(hosts))
+    have(both := [workers.start(name) for name in "ab"], 8, 8)
+    cell.set(f"{path}/assignment", b"[" * 5000)
+    wait_until(lambda: cell.get(f"{path}/assignment").startswith(b"{"), "it is written again")
+    have(both, 8, 8)
+    assert "assignment is ignored" in caplog.text
+
+
+@pytest.mark.ci("ours")
+def test_a_worker_whose_event_loop_hangs_leaves_and_returns(hosts, path, workers, caplog):
+    other, losses = workers.start("a"), []
+
+    async def main():
+        on_loss = lambda partition, token: losses.append(partition)  # noqa: E731
+        async with aio.own(hosts, path, "b", partitions=16, timeout=SHORT_S, on_loss=on_loss) as b:
+            await asyncio.to_thread(have, [other, b], 8, 8)
+            had = sorted(b.owned)
+            owns(other, range(16))  # this blocks the loop
+            assert (b.owned, b.ready, losses) == ({}, False, [])
+            await asyncio.to_thread(have, [other, b], 8, 8)
+            assert sorted(losses) == had
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+    assert caplog.text.count("the event loop has stood still for 2 s") == 1
+
+
+def test_short_handlers_that_block_one_turn_of_the_loop_are_no_hang(hosts, path, caplog):
+    async def main():
+        settings = {"partitions": 32, "timeout": SHORT_S, "on_gain": lambda *_: time.sleep(0.3)}
+        async with aio.own(hosts, path, "a", **settings) as owner:
+            await asyncio.to_thread(owns, owner, range(32))
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+    assert "stood still" not in caplog.text
+
+
 @pytest.mark.ci("ours")
 def test_a_worker_that_is_cut_off_stops_first_and_returns(hosts, workers):
     relay, overlaps = workers.enter_context(closing(Relay(hosts))), []
@@ -153,7 +302,7 @@ def test_a_worker_that_is_cut_off_stops_first_and_returns(hosts, workers):
     wait_until(lambda: all(len(each) == 2 for each in workers.events.values()), "a is told")
     assert (overlaps, workers.kinds(0)) == ([], [("gain", "a"), ("loss", "a")])
     relay.is_silent = False
-    owns(a, share("a", "b"))
+    have([a, b], 8, 8)
 
 
 @pytest.mark.ci("ours")
@@ -167,12 +316,13 @@ def test_a_lock_that_somebody_breaks_is_lost_and_taken_again(hosts, path, worker
 
 
 @pytest.mark.daily("ours")
-def test_a_newer_worker_of_the_same_name_takes_over(workers):
+def test_a_newer_worker_of_the_same_name_takes_over(workers, caplog):
     old = workers.start("a")
     owns(old, range(16))
     new = workers.start("a")
     owns(new, range(16))
     assert (old.replaced, new.replaced, old.owned) == (True, False, {})
+    assert (old.ready, new.ready, caplog.text.count("also named 'a'")) == (False, True, 1)
     new.close()
     owns(old, range(16))
     assert [kind for kind, _ in workers.kinds(0)] == ["gain", "release"] * 2 + ["gain"]
@@ -206,7 +356,7 @@ def test_one_worker_holds_the_most_partitions(workers):
     a = workers.start("a", partitions=1024, timeout=10)
     owns(a, range(1024))
     b = workers.start("b", partitions=1024, timeout=10)
-    owns(b, share("b", "a", count=1024))
+    have([a, b], 512, 512)
     a.close()
     owns(b, range(1024))
     assert {kind for events in workers.events.values() for kind, _, _ in events} == {
@@ -300,7 +450,8 @@ def test_a_child_owns_nothing_and_the_exit_hands_over(hosts, path):
 @pytest.mark.ci("ours")
 def test_the_guide(hosts, capsys):
     page = (ROOT / "docs/howto/owners.md").read_text("utf-8")
-    source = "".join(block.partition("```")[0] for block in page.split("```python")[1:])
+    walk = page.partition("## Keep the state in PostgreSQL")[0]  # test_owners_web.py has the rest
+    source = "".join(block.partition("```")[0] for block in walk.split("```python")[1:])
     names = {}
     exec(source.replace("127.0.0.1:7300,127.0.0.1:7301,127.0.0.1:7302", hosts), names)
     names["db"].close()

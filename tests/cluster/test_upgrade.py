@@ -31,6 +31,7 @@ from cluster.releases import (
     SIXTH,
     TENTH,
     THIRD,
+    THIRTEENTH,
     TWELFTH,
     release,
 )
@@ -133,9 +134,9 @@ def grow(cluster: Cluster) -> None:
     cluster.wait_ready()
 
 
-@pytest.mark.soak(f"paxos-{TWELFTH}")
-@pytest.mark.ci(f"raft-{TWELFTH}")
-@pytest.mark.parametrize("commit", [TENTH, ELEVENTH, TWELFTH])
+@pytest.mark.soak(f"paxos-{THIRTEENTH}")
+@pytest.mark.ci(f"raft-{THIRTEENTH}")
+@pytest.mark.parametrize("commit", [TENTH, ELEVENTH, TWELFTH, THIRTEENTH])
 def test_the_last_releases_need_no_new_level(tmp_path: Path, consensus: str, commit: str) -> None:
     """So each node can go back to that release at any time, with the data that it has written."""
     last = release(commit, tmp_path / "last")

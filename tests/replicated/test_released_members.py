@@ -20,6 +20,7 @@ from cluster.releases import (
     SEVENTH,
     SIXTH,
     TENTH,
+    THIRTEENTH,
     TWELFTH,
     release,
 )
@@ -130,10 +131,12 @@ def program(
             process.kill()
 
 
-@pytest.mark.soak(f"{TWELFTH}-paxos")
-@pytest.mark.ci(f"{TWELFTH}-raft")
+@pytest.mark.soak(f"{THIRTEENTH}-paxos")
+@pytest.mark.ci(f"{THIRTEENTH}-raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH, ELEVENTH, TWELFTH])
+@pytest.mark.parametrize(
+    "commit", [FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH, ELEVENTH, TWELFTH, THIRTEENTH]
+)
 def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: str) -> None:
     old, ports = release(commit, tmp_path / "old"), free_ports(6)
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Mapping
 
 from ringleader.live import entries
 from ringleader.live._client import Children, Watch
@@ -23,6 +24,7 @@ from ringleader.placement.node import Node, as_node
 
 #: The session's id and the name's digest, and what a later announcement adds.
 _LABEL, _FIRST = b"member-%016x-%b", b"-%x"
+_SESSION = re.compile(rb"member-([0-9a-f]{16})")
 _LATER = re.compile(rb"member-[0-9a-f]{16}-[0-9a-f]{8}-([0-9a-f]{1,16})")
 
 
@@ -33,7 +35,9 @@ class Announcement:
     is_replaced   whether a successor is announced.
     """
 
-    def __init__(self, node: str | Node) -> None:
+    def __init__(self, node: str | Node, extras: Mapping[str, int] | None = None) -> None:
+        """`extras` are further keys of the entry."""
+        self._extras = extras
         self.label, self.is_replaced = b"", False
         self._written = b""
         self._first_zxid = 0
@@ -51,7 +55,7 @@ class Announcement:
     def change(self, node: str | Node) -> None:
         """Any thread may call this.  The next step writes the entry."""
         node = as_node(node)
-        data = entries.encode(node)
+        data = entries.encode(node, self._extras)
         digest = hashlib.blake2b(node.name.encode(), digest_size=4).hexdigest().encode()
         longest = _LABEL % (0, digest) + _FIRST % 2**63
         entries.decode(longest, data)  # followers would ignore it
@@ -107,6 +111,12 @@ class Announcement:
 
     def _path(self, watch: Watch) -> bytes:
         return calls.child(watch.path, self.label)
+
+
+def session_in(label: bytes) -> int | None:
+    """The id of the session that has announced a member, without a sign."""
+    found = _SESSION.match(label)
+    return int(found[1], 16) if found else None
 
 
 def _first_zxid(label: bytes, czxid: int) -> int:

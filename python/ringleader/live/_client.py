@@ -36,6 +36,7 @@ class Watch(Subscriber):
     """A subscriber to the children of a znode.  The session's mutex guards it.
 
     wake         set when a child that `concerns` accepts has changed, or the session's state has.
+    changes      how often that has happened.
     connection   stands for the connection that has the watch; None if none has.
     had_gap      set when the session stops being safe.  Its reader resets it.
     """
@@ -45,6 +46,7 @@ class Watch(Subscriber):
     ) -> None:
         self.session, self.path, self.wake, self._concerns = session, path, wake, concerns
         self.connection: object = None
+        self.changes = 0
         self.had_gap = False
         #: The znodes that have not changed since they were read, by their paths.
         self._known: dict[bytes, Znode] = {}
@@ -100,15 +102,19 @@ class Watch(Subscriber):
         if self.path in (path, calls.parent(path)):
             self._known.pop(path, None)
             if self._concerns(path.rpartition(b"/")[2]):
-                self.wake.set()
+                self._changed()
 
     def on_state(self, state: State) -> None:
         self.had_gap = self.had_gap or state != "safe"
-        self.wake.set()
+        self._changed()
 
     def on_disconnect(self) -> None:
         self.connection = None
         self._known.clear()
+        self._changed()
+
+    def _changed(self) -> None:
+        self.changes += 1
         self.wake.set()
 
 
@@ -127,6 +133,12 @@ class Client(Worker):
         self._watch: Watch | None = None
         #: The connection on which the last step has succeeded.
         self._done_on: object = None
+
+    @property
+    def state(self) -> State:
+        """That of the present session."""
+        watch = self._watch
+        return watch.session.state if watch else "lost"
 
     def is_current(self) -> bool:
         watch, done_on = self._watch, self._done_on
@@ -150,8 +162,6 @@ class Client(Worker):
             self._done_on = None
             raise
         self._done_on = connection
-        if watch.connection is not connection:  # `_work` may have used up that wake-up
-            self._wake.set()
 
     def _connected(self) -> Watch:
         former = self._watch

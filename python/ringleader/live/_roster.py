@@ -12,7 +12,7 @@ from ringleader.live._client import Children, Watch
 from ringleader.live.entries import Entries
 
 #: How often the members are read, if they change meanwhile, before the result is used anyway.
-_READS_MAX = 3
+READS_MAX = 3
 
 
 class Roster:
@@ -28,17 +28,21 @@ class Roster:
         #: The znodes from before the last gap, and until when they count.
         self._earlier: Children = {}
         self._until_s = 0.0
+        #: The watch, and its number of changes when the last read began.
+        self._read_at: tuple[Watch, int] | None = None
 
     def read(self, watch: Watch) -> Entries:
         """The entries that count, with the oldest first."""
         # An event comes before any reply that shows its change.  So without one, what was read is
         # the membership of one moment.  After the last try, the event causes another step.
-        for _ in range(_READS_MAX):
-            watch.wake.clear()
+        found, read_at = self.announced, self._read_at
+        for _ in range(READS_MAX):
+            if read_at == (watch, watch.changes):
+                break
+            read_at = watch, watch.changes
             watch.renew()
             found = watch.children()
-            if not watch.wake.is_set():
-                break
+        self._read_at = read_at
         session = watch.session
         with session.transport.mutex:
             is_safe = session.state == "safe"

@@ -1,9 +1,10 @@
 """The locks of a worker's partitions, and the order of its handlers.
 
 A *term* is one attempt to own one partition. It takes the partition's lock, calls `on_gain`, and
-lets `Owner.token` answer. When the ring moves the partition or the lock is lost, it ends those
-answers, calls `on_release` or `on_loss`, and only then gives the lock up. A partition has at most
-one term at a time, also across sessions, so its handlers never overlap.
+lets `Owner.token` answer. When the partition moves or the lock is lost, it ends those answers,
+calls `on_release` or `on_loss`, and only then gives the lock up. A partition that moves is served
+until a thread is free for its `on_release`. A partition has at most one term at a time, also across
+sessions, so its handlers never overlap.
 
 One thread resumes all terms. It waits neither for the lock service nor for a handler.
 """
@@ -13,18 +14,20 @@ from __future__ import annotations
 import inspect
 import math
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import closing
 from contextvars import ContextVar
-from itertools import islice
 from typing import NamedTuple, TypeAlias
 
 from ringleader import limits
 from ringleader._internal.threads import Pool
 from ringleader.errors import CellError, CellUnavailable, MisuseError, SessionLost, SettingTypeError
+from ringleader.live._planner import Progress
 from ringleader.live.worker import Worker, log
+from ringleader.locks.jute import Op
 from ringleader.locks.protocol import calls
+from ringleader.locks.protocol.calls import ALWAYS, ANY_VERSION, Call
 from ringleader.locks.protocol.lock import Claim, request
 from ringleader.locks.protocol.session import Session
 from ringleader.locks.protocol.steps import Signal, Steps
@@ -32,6 +35,8 @@ from ringleader.locks.protocol.steps import Signal, Steps
 #: Takes a partition and its fencing token.
 Handler: TypeAlias = Callable[[int, int], object]
 
+#: The data of a claim until `on_gain` has returned, for `ringleader cell owners`.
+LOADING = b"loading"
 #: So many claims are created at once.  The session's pings wait behind its requests.
 _CREATING_MAX = 64
 #: After a failure, a partition is tried again after this time.
@@ -72,24 +77,39 @@ class _Term:
 class Terms(Worker):
     """Owns the partitions that `want` names, as soon as their locks are free.
 
-    claims   for each partition that the worker may serve, its claim, and else None.
+    claims     for each partition that the worker may serve, its claim, and else None.
+    progress   replaced as a whole after each change, which `on_progress` reports.
     """
 
-    def __init__(self, title: str, path: bytes, count: int, handlers: Handlers) -> None:
+    def __init__(
+        self,
+        title: str,
+        path: bytes,
+        count: int,
+        handlers: Handlers,
+        on_progress: Callable[[], object],
+    ) -> None:
         super().__init__(title)
         self.claims: list[Claim | None] = [None] * count
-        self._path, self._handlers = path, handlers
+        self.progress = Progress(frozenset(), frozenset(), {}, False)
+        self._path, self._handlers, self._on_progress = path, handlers, on_progress
         self._pool = Pool(
             limits.CELL_CALLBACK_THREADS_MAX, "ringleader.live handlers", threading.RLock()
         )
-        self._wanted: tuple[Session | None, frozenset[int]] = None, frozenset()
+        self._wanted: tuple[Session | None, dict[int, None]] = None, {}
         self._terms: dict[int, _Term] = {}
+        #: The partitions whose `on_gain` runs, and those whose handler has outlasted the timeout.
+        self._loading: set[int] = set()
+        self._overdue: set[int] = set()
+        self._failed: dict[int, float] = {}
         self._is_ending, self._has_ended = False, threading.Event()
         self._said = ""
 
-    def want(self, session: Session, partitions: frozenset[int]) -> None:
-        self._wanted = session, partitions
-        self._wake.set()
+    def want(self, session: Session, partitions: Iterable[int]) -> None:
+        """The locks are asked for in the order of the partitions."""
+        if (wanted := (session, dict.fromkeys(partitions))) != self._wanted:
+            self._wanted = wanted
+            self._wake.set()
 
     def refuse_a_handler(self) -> None:
         """Raise an error if the caller is a handler, which would wait for itself in `close`."""
@@ -115,17 +135,31 @@ class Terms(Worker):
         sleeps_s = [self._resume(partition) for partition in [*self._terms]]
         if session and session.state == "safe" and not is_ending:
             room = _CREATING_MAX - sum(not term.claim.path for term in self._terms.values())
-            for partition in islice(wanted - self._terms.keys(), room):
+            data = LOADING if self._handlers.on_gain else b""
+            for partition in [each for each in wanted if each not in self._terms][:room]:
                 path = calls.child(self._path, b"%d" % partition)
-                claim = Claim(session, request(path, b"", False, None, "kazoo"))
+                claim = Claim(session, request(path, data, False, None, "kazoo"))
                 self._terms[partition] = _Term(claim, self._term(partition, claim), self._wake.set)
                 sleeps_s.append(self._resume(partition))
         if not self._pool.resume():  # no thread can be started, as at the exit of Python
             self._pool.run_here()
+        self._report(wanted)
         if is_ending and not self._terms:
             self._has_ended.set()
         sleep_s = min(sleeps_s, default=math.inf)
         self._every_s = sleep_s if sleep_s < math.inf else None
+
+    def _report(self, wanted: dict[int, None]) -> None:
+        self._failed = {each: at_s for each, at_s in self._failed.items() if each in wanted}
+        progress = Progress(
+            served=frozenset(each for each in self._terms if self.claims[each]),
+            loading=frozenset(self._loading.copy()),
+            failed=self._failed.copy(),
+            is_stalled=len(self._overdue) >= limits.CELL_CALLBACK_THREADS_MAX,
+        )
+        if progress != self.progress:
+            self.progress = progress
+            self._on_progress()
 
     def _resume(self, partition: int) -> float:
         if (left_s := self._terms[partition].resume()) is None:
@@ -161,6 +195,7 @@ class Terms(Worker):
         except (CellUnavailable, SessionLost):  # the worker's announcement reports these
             return False
         except (CellError, ValueError) as error:
+            self._failed.setdefault(partition, claim.session.now())
             if self._said != (said := type(error).__name__):  # not once for each partition
                 self._said = said
                 log.warning("%s: %s; trying again", self._title, error)
@@ -170,48 +205,84 @@ class Terms(Worker):
 
     def _serve(self, partition: int, claim: Claim) -> Steps[bool]:
         """Own a partition until it moves or is lost.  Returns false if it was never gained."""
-        handlers = self._handlers
-
-        def gain() -> bool:
-            # The call may have waited for a thread.
-            is_due = claim.remaining_s > 0 and self._is_wanted(partition, claim)
-            return is_due and self._call(handlers.on_gain, partition, claim)
-
-        def give_up() -> bool:
-            with claim.session.transport.mutex:
-                handler = handlers.on_loss if claim.check_lost() else handlers.on_release
-            return self._call(handler, partition, claim)
-
-        if not (yield from self._in_pool(gain)):
+        if not (yield from self._gain(partition, claim)):
             return False
         self.claims[partition] = claim
         while self._is_wanted(partition, claim) and not claim.check_lost():
             yield claim.lost, math.inf
-        self.claims[partition] = None
-        yield from self._in_pool(give_up)
+
+        def give_up() -> bool:
+            self.claims[partition] = None
+            self._wake.set()
+            with claim.session.transport.mutex:
+                name = "on_loss" if claim.check_lost() else "on_release"
+            return self._call(name, partition, claim)
+
+        yield from self._in_pool(give_up, partition, claim, is_due=lambda: True)
         return True
 
-    def _in_pool(self, job: Callable[[], bool]) -> Steps[bool]:
-        call: Future[bool] = Future()
+    def _gain(self, partition: int, claim: Claim) -> Steps[bool]:
+        """Call `on_gain`, unless the partition moves on before a thread is free."""
+
+        def is_due() -> bool:
+            return claim.remaining_s > 0 and self._is_wanted(partition, claim)
+
+        def gain() -> bool:
+            self._loading.add(partition)
+            self._wake.set()
+            return self._call("on_gain", partition, claim)
+
+        has_worked = yield from self._in_pool(gain, partition, claim, is_due)
+        self._loading.discard(partition)
+        if has_worked is False:
+            self._failed.setdefault(partition, claim.session.now())
+        elif has_worked:
+            self._failed.pop(partition, None)
+            if self._handlers.on_gain:
+                fields = calls.data_field(b"") + ANY_VERSION
+                claim.session.send(Call(Op.SET_DATA, claim.path, fields, ALWAYS))
+        return bool(has_worked)
+
+    def _in_pool(
+        self, job: Callable[[], bool], partition: int, claim: Claim, is_due: Callable[[], bool]
+    ) -> Steps[bool | None]:
+        """Run a job in a thread.  Returns None if it stops being due before it has begun."""
+        call: Future[bool | None] = Future()
+        session, began_s = claim.session, math.inf
 
         def run() -> None:
-            _handling.set({self})
-            call.set_result(job())
-            end_handling()
-            self._wake.set()
+            nonlocal began_s
+            if call.set_running_or_notify_cancel():
+                began_s = session.now()
+                _handling.set({self})
+                call.set_result(job() if is_due() else None)
+                end_handling()
+                self._wake.set()
 
         self._pool.add(run)
         while not call.done():
-            yield Signal(), math.inf
+            if began_s == math.inf and not is_due() and call.cancel():
+                return None
+            left_s = began_s + session.timeout_s - session.now()
+            if left_s <= 0 and partition not in self._overdue:
+                self._overdue.add(partition)
+                log.warning(
+                    "%s: a handler of partition %d has run for more than %g s; "
+                    "the partition has no owner until it returns",
+                    *(self._title, partition, session.timeout_s),
+                )
+            yield Signal(), left_s if left_s > 0 else math.inf
+        self._overdue.discard(partition)
         return call.result()
 
-    def _call(self, handler: Handler | None, partition: int, claim: Claim) -> bool:
+    def _call(self, name: str, partition: int, claim: Claim) -> bool:
         """Returns whether the handler has succeeded."""
+        handler: Handler | None = self._handlers._asdict()[name]
         try:
             if handler and inspect.iscoroutine(result := handler(partition, claim.generation)):
                 result.close()  # its work is not done, so the partition must not be served
                 raise SettingTypeError("a coroutine needs `own` of ringleader.live.aio")
         except BaseException:
-            log.exception("%s: a handler failed for partition %d", self._title, partition)
+            log.exception("%s: %s failed for partition %d", self._title, name, partition)
             return False
         return True

@@ -9,36 +9,32 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import ssl
 from collections.abc import Callable, Iterable
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from contextvars import copy_context
 from functools import partial
 from typing import Self, TypeVar
 
 from ringleader._internal.threads import start_thread
-from ringleader.errors import MisuseError
 from ringleader.live import owners
-from ringleader.live._terms import Handler, end_handling
+from ringleader.live._event_loop import EventLoop
+from ringleader.live._terms import Handler
 from ringleader.live.owners import BaseOwner, BaseRouter
 from ringleader.locks.aio.client import Opening
-from ringleader.locks.protocol.watch import checked
 from ringleader.placement.node import Node
 
 __all__ = ["Owner", "Router", "own", "route"]
 
 _T = TypeVar("_T")
 _Opened = TypeVar("_Opened", owners.Owner, owners.Router)
-#: How often a handler's thread looks whether the loop still runs.
-_LOOK_S = 0.25
 
 
 class Owner(BaseOwner):
     """The asyncio form of `ringleader.live.Owner`. Leaving its `async with` block closes it."""
 
     async def close(self) -> None:
-        """Leave the workers, wait for `on_release` of each partition, and hand it over.
+        """Hand all partitions over, and wait for their `on_release`.
 
         A cancellation ends only the wait.
         """
@@ -81,26 +77,30 @@ def own(
 ) -> Opening[Owner]:
     """The asyncio form of `ringleader.live.own`. Await it, or use it in `async with`.
 
-    Handlers run in the caller's event loop, and may be coroutine functions. The session runs in
-    threads, so a worker whose loop is blocked keeps its partitions.
+    Handlers run in the caller's event loop, and may be coroutine functions. A worker whose loop
+    stands still for `timeout` counts as paused, also if a handler blocks it. It ends its session,
+    so others get its partitions. When the loop runs again, it calls `on_loss`, and joins again.
     """
 
     async def opened() -> Owner:
+        loop = EventLoop()
         join = partial(
             owners.own,
             hosts,
             path,
             node,
             partitions=partitions,
-            on_gain=_in_loop(on_gain),
-            on_release=_in_loop(on_release),
-            on_loss=_in_loop(on_loss),
+            on_gain=loop.for_threads(on_gain),
+            on_release=loop.for_threads(on_release),
+            on_loss=loop.for_threads(on_loss),
             timeout=timeout,
             user=user,
             password=password,
             tls=tls,
         )
-        return Owner((await _open(join))._worker)
+        worker = (await _open(join))._worker
+        loop.watch_for(worker)
+        return Owner(worker)
 
     return Opening(opened())
 
@@ -144,30 +144,3 @@ async def _open(make: Callable[[], _Opened]) -> _Opened:
     except asyncio.CancelledError:
         _in_thread(close_unused)
         raise
-
-
-def _in_loop(handler: Handler | None) -> Handler | None:
-    """A handler for threads, which calls `handler` in the running loop and waits for it."""
-    if handler is None:
-        return None
-    checked(handler)
-    loop = asyncio.get_running_loop()
-
-    async def handle(partition: int, token: int) -> None:
-        try:
-            if inspect.isawaitable(result := handler(partition, token)):
-                await result
-        finally:
-            end_handling()  # the handler's thread hears of that only after the next tasks have run
-
-    def call(partition: int, token: int) -> None:
-        if loop.is_running():
-            handling = asyncio.run_coroutine_threadsafe(handle(partition, token), loop)
-            while loop.is_running() and not handling.done():
-                wait([handling], _LOOK_S)
-            if handling.done():
-                return handling.result()
-            handling.cancel()
-        raise MisuseError("the event loop has stopped: close the owner before that")
-
-    return call

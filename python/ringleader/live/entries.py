@@ -7,7 +7,7 @@ the version or the settings of Python.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from ringleader import limits
 from ringleader.errors import FormatError, LimitError
@@ -20,8 +20,9 @@ Entries = Sequence[tuple[bytes, bytes]]
 _FIELDS = ("name", "weight", "dc", "zone", "address", "tags")
 
 
-def encode(node: Node) -> bytes:
+def encode(node: Node, extras: Mapping[str, int] | None = None) -> bytes:
     fields = {name: getattr(node, name) for name in _FIELDS} | {"tags": dict(node.tags)}
+    fields |= extras or {}
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
 
 
@@ -49,6 +50,13 @@ def name_in(label: bytes, data: bytes) -> str | None:
         return decode(label, data).name
     except (ValueError, TypeError):
         return None
+
+
+def lacks(label: bytes, data: bytes, key: str) -> bool:
+    """Whether an entry is valid, and does not have this key."""
+    return name_in(label, data) is not None and key not in json.loads(
+        data.decode(), parse_int=float
+    )
 
 
 def members(entries: Entries, vnodes: int) -> tuple[list[Node], dict[str, str]]:

@@ -1,7 +1,7 @@
-"""One owner for each key: a ring proposes the owner of each partition, and a lock confirms it.
+"""One owner for each key: a stored assignment proposes each partition's owner, and a lock confirms.
 
-Rings of different processes can disagree, so safety rests on the locks alone. The ring only decides
-which locks a worker asks for. docs/formats/locks.md has the znodes and the rule for partitions.
+Processes can disagree about the assignment, so safety rests on the locks alone.
+docs/formats/locks.md has the znodes and the rule for partitions.
 """
 
 from __future__ import annotations
@@ -11,29 +11,17 @@ import ssl
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Self
 
-from ringleader import limits
-from ringleader.errors import EmptyRingError, FormatError, SettingError, SettingTypeError
+from ringleader.errors import EmptyRingError, SettingTypeError
 from ringleader.hashing import xxh3_64
-from ringleader.live import entries
-from ringleader.live._announcement import Announcement
-from ringleader.live._client import Client, Watch
-from ringleader.live._roster import Roster
-from ringleader.live._terms import Handler, Handlers, Terms
-from ringleader.live.entries import Entries
+from ringleader.live._participants import Participant, Routes
+from ringleader.live._terms import Handler, Handlers
 from ringleader.locks import options
-from ringleader.locks.jute import INT, Code, Op
-from ringleader.locks.options import Options
-from ringleader.locks.protocol import calls, znodes
-from ringleader.locks.protocol.calls import Call
+from ringleader.locks.protocol.session import State
 from ringleader.locks.protocol.watch import checked
 from ringleader.placement.node import Node
-from ringleader.placement.ring import HashRing
 
 if TYPE_CHECKING:
     from ringleader.keys import Key
-
-#: All processes must build the same ring, so this is part of the format.
-_VNODES = 160
 
 
 def own(
@@ -55,7 +43,7 @@ def own(
     The function returns once the worker is announced, and the partitions follow. Each handler is
     called as `handler(partition, token)`, in up to 16 threads. The handlers of one partition never
     overlap, and each `on_gain` that has returned is followed by either `on_release` or `on_loss`.
-    Exceptions are logged.
+    Exceptions are logged, and so is a handler that outlasts the timeout.
 
     Args:
         hosts, user, password, tls: as for `locks.connect`. If the first connection fails, this
@@ -64,10 +52,10 @@ def own(
         node: a name, or a `Node` with a weight and an address for routers. A newer worker of the
             same name takes all partitions over.
         partitions: into how many partitions the keys fall, at most 1,024. The first worker stores
-            the number for good. Take at least ten for each worker that you may ever have.
+            the number for good. Take about ten for each worker that you may ever have.
         on_gain: called when the worker has got a partition's lock, so that it can load its state.
-            `Owner.token` answers only after it has returned. If it fails, the worker gives the
-            lock up, and tries again after a second.
+            `Owner.token` answers only after it has returned. If it fails, the partition goes to
+            another worker. A worker that is alone tries again after a second.
         on_release: called before the worker gives a partition up, so that it can save its state.
             `Owner.token` answers None already. The worker keeps the lock until the handler has
             returned or failed.
@@ -86,7 +74,7 @@ def own(
         if inspect.iscoroutinefunction(handler):
             raise SettingTypeError("a coroutine function needs `own` of ringleader.live.aio")
     settings = options.checked(hosts, timeout, timeout, password, tls, user)
-    return Owner(_Worker(settings, path, node, partitions, handlers))
+    return Owner(Participant(settings, path, node, partitions, handlers))
 
 
 def route(
@@ -103,13 +91,13 @@ def route(
     Args:
         hosts, timeout, user, password, tls: as for `from_cell`.
     """
-    return Router(_Routes(options.checked(hosts, timeout, timeout, password, tls, user), path))
+    return Router(Routes(options.checked(hosts, timeout, timeout, password, tls, user), path))
 
 
 class BaseOwner:
     """What `Owner` has with threads and with asyncio."""
 
-    def __init__(self, worker: _Worker) -> None:
+    def __init__(self, worker: Participant) -> None:
         self._worker, self._claims = worker, worker.terms.claims
         self._count = len(self._claims)
 
@@ -134,6 +122,23 @@ class BaseOwner:
         return {number: each.generation for number, each in claims if each and each.remaining_s}
 
     @property
+    def ready(self) -> bool:
+        """Whether this worker serves a partition, or has none to serve. This makes no network call.
+
+        Use it as a readiness probe. It is false while the worker loads its first partition or
+        cannot load any, while its session is in doubt, and once it is replaced or stops.
+        """
+        return self._worker.is_ready
+
+    @property
+    def state(self) -> State:
+        """The state of this worker's session: "safe", "jeopardy" or "lost".
+
+        This makes no network call. After "lost", a worker that is not closed opens a new session.
+        """
+        return self._worker.state
+
+    @property
     def replaced(self) -> bool:
         """Whether a newer worker of the same name is announced, and so gets the partitions."""
         return self._worker.announcement.is_replaced
@@ -151,7 +156,9 @@ class Owner(BaseOwner):
     """
 
     def close(self) -> None:
-        """Leave the workers, wait for `on_release` of each partition, and hand it over.
+        """Hand all partitions over, and wait for their `on_release`.
+
+        The worker serves each partition until its `on_release` begins.
 
         Raises:
             MisuseError: the caller is one of this owner's handlers. As its last step, a handler may
@@ -169,7 +176,7 @@ class Owner(BaseOwner):
 class BaseRouter:
     """What `Router` has with threads and with asyncio."""
 
-    def __init__(self, routes: _Routes) -> None:
+    def __init__(self, routes: Routes) -> None:
         self._routes = routes
 
     def owner(self, key: Key) -> Node:
@@ -189,7 +196,12 @@ class BaseRouter:
     def stale(self) -> bool:
         """Whether the answers may be out of date, as for a `LiveRing`."""
         routes = self._routes
-        return routes._closed.is_set() or not routes.is_current() or bool(routes.roster.awaited)
+        return routes._closed.is_set() or not routes.is_current()
+
+    @property
+    def state(self) -> State:
+        """The state of this router's session, as for an `Owner`."""
+        return self._routes.state
 
 
 class Router(BaseRouter):
@@ -204,107 +216,3 @@ class Router(BaseRouter):
 
     def __exit__(self, *error: object) -> None:
         self.close()
-
-
-class _Partitions:
-    """The znode that has the number of partitions, and their locks below it."""
-
-    def __init__(self, path: str, root: bytes) -> None:
-        self.path = calls.child(calls.encoded(path, root), b"partitions")
-        self.members = path.rstrip("/") + "/members"
-
-    def count(self, watch: Watch) -> int:
-        """The stored number, or 0 if there is none."""
-        call = watch.run(watch.session.ask(Call(Op.GET_DATA, self.path, calls.NO_WATCH)))
-        data = b"" if call.code == Code.NO_NODE else call.result().string()
-        count = int(data) if data.isdigit() and len(data) < 10 else 0
-        if data and not 0 < count <= limits.LIVE_PARTITIONS_MAX:
-            raise FormatError(f"{calls.text(self.path)} has no number of partitions: {data!r:.40}")
-        return count
-
-    def require(self, watch: Watch, count: int) -> None:
-        """Store the number if there is none, and raise an error if there is another."""
-        session = watch.session
-        if not self.count(watch):
-            watch.run(znodes.make(session, self.path))
-            # Only the first of several workers finds version 0.
-            fields = calls.data_field(b"%d" % count) + INT.pack(0)
-            call = watch.run(session.ask(Call(Op.SET_DATA, self.path, fields)))
-            if call.code != Code.BAD_VERSION:
-                call.result()
-        if (stored := self.count(watch)) != count:
-            raise SettingError(
-                f"{calls.text(calls.parent(self.path))} has {stored} partitions, but this worker "
-                f"has partitions={count}; give all workers the same number, or use another path"
-            )
-
-
-def _proposed(found: Entries, count: int) -> list[Node]:
-    """For each partition, the member that should own it.  Without a member, the list is empty."""
-    nodes = {node.name: node for node in entries.members(found, _VNODES)[0]}
-    ring = HashRing(nodes.values(), vnodes=_VNODES)
-    return [nodes[ring[str(number)]] for number in range(count)] if ring.point_count else []
-
-
-class _Routes(Client):
-    def __init__(self, settings: Options, path: str) -> None:
-        self._partitions = _Partitions(path, settings.root)
-        super().__init__(settings, self._partitions.members)
-        self.roster = Roster()
-        self.owners: list[Node] = []
-        self._start()
-
-    def _work(self, watch: Watch) -> None:
-        found = self.roster.read(watch)
-        # A worker stores the number before it announces itself.
-        self.owners = _proposed(found, self._partitions.count(watch))
-        self._every_s = self.roster.left_s(watch)
-
-
-class _Worker(Client):
-    def __init__(
-        self, settings: Options, path: str, node: str | Node, count: int, handlers: Handlers
-    ) -> None:
-        if not isinstance(count, int) or isinstance(count, bool):
-            raise SettingTypeError(f"partitions must be an int, not {type(count).__name__}")
-        if not 0 < count <= limits.LIVE_PARTITIONS_MAX:
-            raise SettingError(f"partitions must be 1 to {limits.LIVE_PARTITIONS_MAX}, not {count}")
-        self._partitions = _Partitions(path, settings.root)
-        super().__init__(settings, self._partitions.members)
-        self.announcement, self._roster = Announcement(node), Roster()
-        self.terms = Terms(self._title, self._partitions.path, count, handlers)
-        self._is_leaving = False
-        self._start()
-
-    def close(self) -> None:
-        self.terms.refuse_a_handler()
-        self._is_leaving = True  # the next owners queue up while the handlers run
-        self._wake.set()
-        self.terms.close()
-        super().close()
-
-    def _spawn(self) -> None:
-        self.terms._spawn()
-        super()._spawn()
-
-    def _after_fork(self) -> None:
-        self._watch = None
-        self._stay_with_the_parent()
-
-    def _work(self, watch: Watch) -> None:
-        announcement, count = self.announcement, len(self.terms.claims)
-        if not self._is_leaving:
-            found = self._roster.read(watch)
-            try:
-                self._partitions.require(watch, count)
-            except SettingError:  # somebody has deleted the path, and begun anew
-                self.terms.want(watch.session, frozenset())
-                raise
-            announcement.renew(watch, self._roster.announced)
-            owners = [] if announcement.is_replaced else _proposed(found, count)
-            own = (number for number, node in enumerate(owners) if node.name == announcement.name)
-            self.terms.want(watch.session, frozenset(own))
-            self._every_s = self._roster.left_s(watch)
-        if self._is_leaving:  # the read may have used up that wake-up
-            self._every_s = None
-            announcement.withdraw(watch)

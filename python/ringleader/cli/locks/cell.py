@@ -136,6 +136,36 @@ def holders(connect: Connector, path: str, as_json: bool) -> None:
 
 
 @cell.command()
+@click.argument("path")
+@json_option
+@cell_options
+def owners(connect: Connector, path: str, as_json: bool) -> None:
+    """Show the workers of `live.own` below a path, and the partitions that nobody serves."""
+    from ringleader.live._survey import Share, survey  # it imports NumPy, unlike the other commands
+
+    with connect() as client:
+        found = survey(client._session, path)
+    if as_json:
+        workers = [each._asdict() for each in found.workers]
+        unserved = [each._asdict() for each in found.unserved]
+        print_json(found._asdict() | {"workers": workers, "unserved": unserved})
+        return
+    rows = [(name, f"{weight:g}", at or "-", *rest) for name, weight, at, *rest in found.workers]
+    _show(Share._fields, rows, False)
+    if found.follows_ring:
+        click.echo("\nAll workers follow the ring, because one of release 0.11.0 is among them.")
+    served = found.partitions - len(found.unserved)
+    click.echo(f"\nPartitions that are served: {served} of {found.partitions}")
+    groups: dict[tuple[str, str], list[int]] = {}
+    for partition, worker, reason in found.unserved:
+        groups.setdefault((worker or "-", reason), []).append(partition)
+    if groups:
+        click.echo()
+        lacking = [(*group, _ranges(partitions)) for group, partitions in groups.items()]
+        _show(("assigned to", "not served because", "partitions"), lacking, False)
+
+
+@cell.command()
 @json_option
 @cell_options
 def sessions(connect: Connector, as_json: bool) -> None:
@@ -180,6 +210,17 @@ def check(
 def _text(data: bytes) -> str:
     """Decode a znode's data for display, with escapes for bytes that are not UTF-8."""
     return data.decode(errors="backslashreplace")
+
+
+def _ranges(numbers: list[int]) -> str:
+    """Write ascending numbers in the form "1-3,7"."""
+    runs: list[list[int]] = []
+    for number in numbers:
+        if runs and runs[-1][-1] == number - 1:
+            runs[-1][1:] = [number]
+        else:
+            runs.append([number])
+    return ",".join("-".join(map(str, run)) for run in runs)
 
 
 def _show(headers: Sequence[str], rows: Sequence[Sequence[object]], as_json: bool) -> None:

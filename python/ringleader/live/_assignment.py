@@ -1,0 +1,236 @@
+"""Which worker should own which partition, and the rules that change that, as pure functions.
+
+The assignment only says who asks for a lock. A wrong one can leave a partition without an owner,
+but cannot give it two.
+
+1. The partitions of a worker that is gone go to the least loaded workers that serve. All processes
+   compute that alike from the stored assignment, so nobody waits for a write.
+2. Only the receiver takes a partition from a running worker.
+3. A partition whose `on_gain` has failed is tried by other workers in turn. It stays in its share
+   until one of them serves it, so a failure changes no load, and moves no other partition.
+
+Loads are compared as in Sainte-Laguë's method, so shares differ by at most one at equal weights.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple, TypeAlias
+
+#: The workers that are announced with a positive weight.
+Weights: TypeAlias = Mapping[str, float]
+
+
+class Retry(NamedTuple):
+    """The worker that tries a partition now, and how often the partition has been passed on."""
+
+    worker: str
+    failures: int
+
+
+class Assignment(NamedTuple):
+    """No function changes an assignment in place.
+
+    shares    each worker's partitions, in the order in which it has got them.
+    retries   the partitions whose `on_gain` has failed, and that nobody has served since.
+    serving   the workers that have said that they serve a partition, and can load more.
+    leaving   the workers that are stopping.  They hand their partitions over themselves.
+    """
+
+    shares: Mapping[str, tuple[int, ...]]
+    retries: Mapping[int, Retry]
+    serving: frozenset[str]
+    leaving: frozenset[str]
+
+    def proposed_to(self, name: str) -> list[int]:
+        """The partitions whose locks a worker asks for, in the order in which it loads them."""
+        healthy = [each for each in self.shares.get(name, ()) if each not in self.retries]
+        return healthy + [each for each, retry in self.retries.items() if retry.worker == name]
+
+    def proposed(self) -> dict[int, str]:
+        """For each partition, the worker that asks for its lock."""
+        names = {each: name for name, share in self.shares.items() for each in share}
+        return names | {each: retry.worker for each, retry in self.retries.items()}
+
+
+EMPTY = Assignment({}, {}, frozenset(), frozenset())
+
+
+# --- what all processes compute alike -----------------------------------------------------------
+
+
+def repaired(stored: Assignment, weights: Weights, count: int) -> Assignment:
+    """Give each partition to an announced worker.  Afterwards, each of them has a share."""
+    if not weights:
+        return EMPTY
+    shares = {name: stored.shares.get(name, ()) for name in sorted(weights)}
+    present = _among(stored, shares)
+    orphans = sorted(set(range(count)).difference(*shares.values()))
+    dropped = [each for each, retry in stored.retries.items() if retry.worker not in weights]
+    return _spread(present, weights, receivers(present) or [*shares], orphans, dropped)
+
+
+def as_the_ring(stored: Assignment, weights: Weights, ring: Sequence[str]) -> Assignment:
+    """What workers of 0.11.0 follow.  `ring` has the name of each partition's worker."""
+    shares: dict[str, list[int]] = {name: [] for name in sorted(weights)}
+    for partition, name in enumerate(ring):
+        shares[name].append(partition)
+    kept = _among(stored, {name: tuple(share) for name, share in shares.items()})
+    return kept._replace(retries={})
+
+
+def receivers(assignment: Assignment, but: str | None = None) -> list[str]:
+    """The workers that may be given partitions: those that serve, or else all that stay."""
+    staying = [name for name in assignment.shares if name not in assignment.leaving]
+    chosen = [name for name in staying if name in assignment.serving] or staying
+    return [name for name in chosen if name != but]
+
+
+# --- what one worker writes ---------------------------------------------------------------------
+
+
+def with_state(
+    assignment: Assignment, name: str, *, is_serving: bool, is_leaving: bool = False
+) -> Assignment:
+    serving, leaving = assignment.serving - {name}, assignment.leaving - {name}
+    return assignment._replace(
+        serving=serving | {name} if is_serving else serving,
+        leaving=leaving | {name} if is_leaving else leaving,
+    )
+
+
+def handed_over(
+    assignment: Assignment, weights: Weights, name: str, kept: Collection[int]
+) -> Assignment:
+    """Give all but some of a worker's partitions to the others, if there are any."""
+    if not (others := receivers(assignment, but=name)):
+        return assignment
+    given = [each for each in assignment.proposed_to(name) if each not in kept]
+    orphans = [each for each in given if each not in assignment.retries]
+    dropped = [each for each in given if each in assignment.retries]
+    return _spread(_without(assignment, orphans), weights, others, orphans, dropped)
+
+
+def passed_on(
+    assignment: Assignment, weights: Weights, name: str, failed: Iterable[int]
+) -> Assignment:
+    """Let other workers try partitions that this one has failed to load.
+
+    After its first failure, a partition goes to the least loaded one. It then goes round in the
+    order of the names, so that two sick workers cannot keep it between them.
+    """
+    others = receivers(assignment, but=name)
+    following = next((other for other in others if other > name), others[0] if others else name)
+    retries, first = dict(assignment.retries), []
+    for partition in failed:
+        if partition not in retries:
+            retries[partition] = Retry(name, 1)
+            first.append(partition)
+        elif others:
+            retries[partition] = Retry(following, retries[partition].failures + 1)
+    return _spread(assignment._replace(retries=retries), weights, others or [name], [], first)
+
+
+def recovered(assignment: Assignment, name: str, served: Collection[int]) -> Assignment:
+    """Put the partitions that a worker has retried with success into its share."""
+    retries = assignment.retries
+    cured = [each for each, retry in retries.items() if retry.worker == name and each in served]
+    left = {each: retry for each, retry in retries.items() if each not in cured}
+    return taken(assignment, name, cured)._replace(retries=left)
+
+
+def surplus(
+    assignment: Assignment,
+    weights: Weights,
+    name: str,
+    most: int,
+    *,
+    spared: Collection[str] = (),
+    shunned: Collection[int] = (),
+) -> dict[int, str]:
+    """The partitions that a worker may take from more loaded ones, and from whom.
+
+    It takes the newest of a share, because those may not be loaded yet. It takes none from the
+    `spared` workers, and the `shunned` partitions only if their worker has no others.
+    """
+    loads = {other: len(share) for other, share in assignment.shares.items()}
+    donors = loads.keys() - assignment.leaving - {name, *spared}
+    found: dict[int, str] = {}
+    while donors and len(found) < most:
+        excess, donor = max(((loads[each] - 0.5) / weights[each], each) for each in donors)
+        if excess <= (loads[name] + 0.5) / weights[name]:
+            break
+        newest_first = reversed(assignment.shares[donor])
+        free = [each for each in newest_first if not (each in found or each in assignment.retries)]
+        if free:
+            found[min(free, key=shunned.__contains__)] = donor
+            loads[donor] -= 1
+            loads[name] += 1
+        else:
+            donors.remove(donor)
+    return found
+
+
+def taken(assignment: Assignment, name: str, partitions: Collection[int]) -> Assignment:
+    """Move partitions to the end of a worker's share."""
+    if not partitions:
+        return assignment
+    shares = _without(assignment, partitions).shares
+    return assignment._replace(shares={**shares, name: (*shares[name], *partitions)})
+
+
+def shortfalls(assignment: Assignment, weights: Weights) -> dict[str, int]:
+    """How many partitions each worker lacks of its fair share, rounded down, if it lacks any."""
+    count = sum(map(len, assignment.shares.values()))
+    staying = [name for name in assignment.shares if name not in assignment.leaving]
+    total = sum(weights[name] for name in staying)
+    lacks = {
+        name: int(count * weights[name] / total) - len(assignment.shares[name]) for name in staying
+    }
+    return {name: lack for name, lack in lacks.items() if lack > 0}
+
+
+# --- parts of the rules -------------------------------------------------------------------------
+
+
+def _among(stored: Assignment, shares: Mapping[str, tuple[int, ...]]) -> Assignment:
+    serving, leaving = stored.serving.intersection(shares), stored.leaving.intersection(shares)
+    return Assignment(shares, stored.retries, serving, leaving)
+
+
+def _without(assignment: Assignment, partitions: Collection[int]) -> Assignment:
+    gone = set(partitions)
+    shares = {
+        name: share if gone.isdisjoint(share) else tuple(each for each in share if each not in gone)
+        for name, share in assignment.shares.items()
+    }
+    return assignment._replace(shares=shares)
+
+
+def _spread(
+    assignment: Assignment,
+    weights: Weights,
+    names: Sequence[str],
+    orphans: Sequence[int],
+    retried: Sequence[int],
+) -> Assignment:
+    """Add each orphan to the least loaded share, and then find a worker for each retry."""
+    if not (orphans or retried):
+        return assignment
+    shares, retries = dict(assignment.shares), dict(assignment.retries)
+    loads = {name: len(shares[name]) for name in names}
+    heap = sorted(((loads[name] + 0.5) / weights[name], name) for name in names)
+
+    def least_loaded() -> str:
+        name = heap[0][1]
+        loads[name] += 1
+        heapq.heapreplace(heap, ((loads[name] + 0.5) / weights[name], name))
+        return name
+
+    for partition in orphans:
+        name = least_loaded()
+        shares[name] = (*shares[name], partition)
+    for partition in sorted(retried):
+        retries[partition] = retries[partition]._replace(worker=least_loaded())
+    return assignment._replace(shares=shares, retries=retries)

@@ -1,0 +1,173 @@
+"""When one worker changes the assignment.  This has no clock, no threads and no network.
+
+A worker takes one partition first, and more only once it serves what it has. So a worker that
+cannot load costs the others one partition at a time. It tries again after a pause that doubles.
+It stops trying while two of its partitions have found no owner, because the cause is then common
+to all workers, and each further try would take another healthy partition out of service.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ringleader import limits
+from ringleader.live import _assignment as rules
+from ringleader.live._assignment import Assignment, Weights
+
+#: A worker takes as many partitions at once as it can load at once.
+_TAKEN_MAX = limits.CELL_CALLBACK_THREADS_MAX
+#: After a failed `on_gain`, a worker takes nothing for a time that doubles between these two.
+_PAUSE_S_MIN, _PAUSE_S_MAX = 2.0, 64.0
+#: A partition that fails again stays with each worker for 1 s, 2 s and so on, up to 2**4 s.
+_STAY_DOUBLINGS_MAX = 4
+
+
+class Progress(NamedTuple):
+    """How far a worker has got with its partitions.
+
+    served       those whose `on_gain` has returned, and that it has not begun to give up.
+    loading      those whose `on_gain` is running.
+    failed       those that it has failed to gain, with the time of the first failure.
+    is_stalled   whether all its threads are in handlers that have outlasted the timeout.
+    """
+
+    served: frozenset[int]
+    loading: frozenset[int]
+    failed: Mapping[int, float]
+    is_stalled: bool
+
+
+class Planner:
+    """Decides what a worker writes.  A decision may be repeated, if its write has failed.
+
+    due_s     when the last decision may become another one by the mere passing of time.
+    is_idle   whether the last decision has found that the worker has nothing to serve.
+    """
+
+    def __init__(self, name: str, timeout_s: float) -> None:
+        self._name, self._timeout_s = name, timeout_s
+        self.due_s, self.is_idle = math.inf, False
+        self._now_s = 0.0
+        self._before = Progress(frozenset(), frozenset(), {}, False)
+        #: The partitions that have failed first on this worker, since it has last gained one.
+        self._shunned: set[int] = set()
+        self._pause_s = self._takes_at_s = 0.0
+        #: Since when the worker has had each partition that it neither serves nor has failed.
+        self._pending: dict[int, float] = {}
+        #: From whom it has taken those.
+        self._donors: dict[int, str] = {}
+        #: What the workers lack of their fair shares, and since when that has been so.
+        self._shortfalls: dict[str, int] = {}
+        self._shortfalls_s = 0.0
+
+    def follow(self, assignment: Assignment, progress: Progress) -> Assignment:
+        """While the ring decides, only say whether this worker serves."""
+        self.due_s, self.is_idle = math.inf, not assignment.shares[self._name]
+        return rules.with_state(assignment, self._name, is_serving=bool(progress.served))
+
+    def leave(self, assignment: Assignment, weights: Weights, progress: Progress) -> Assignment:
+        """Hand over the partitions that this stopping worker no longer serves."""
+        self.due_s, self.is_idle = math.inf, False
+        leaving = rules.with_state(assignment, self._name, is_serving=False, is_leaving=True)
+        return rules.handed_over(leaving, weights, self._name, progress.served)
+
+    def decide(
+        self, assignment: Assignment, weights: Weights, progress: Progress, now_s: float
+    ) -> Assignment:
+        """Report this worker's progress, and take what is due to it."""
+        name = self._name
+        self._now_s, self.due_s = now_s, math.inf
+        self._note(assignment, progress)
+        assignment = rules.recovered(assignment, name, progress.served)
+        assignment = rules.with_state(
+            assignment, name, is_serving=self._is_serving(assignment, progress)
+        )
+        if failed := self._to_pass_on(assignment, progress):
+            assignment = rules.passed_on(assignment, weights, name, failed)
+        if progress.is_stalled and assignment.serving:
+            kept = progress.served | progress.loading
+            assignment = rules.handed_over(assignment, weights, name, kept)
+        self.is_idle = not progress.served and self._has_nothing_to_serve(assignment, weights)
+        most = self._room(assignment, weights, progress)
+        # One partition that its donor does not release may be damaged. Two show a sick donor.
+        spared = {donor for donor, count in Counter(self._donors.values()).items() if count > 1}
+        found = rules.surplus(assignment, weights, name, most, spared=spared, shunned=self._shunned)
+        self._donors |= found
+        return rules.taken(assignment, name, found)
+
+    def _note(self, assignment: Assignment, progress: Progress) -> None:
+        """Remember what has happened since the last decision."""
+        before, self._before = self._before, progress
+        if progress.served - before.served:
+            self._shunned, self._pause_s = set(), 0.0
+        # A partition that has failed elsewhere too says nothing about this worker.
+        if failed := progress.failed.keys() - before.failed.keys() - assignment.retries.keys():
+            self._shunned |= failed
+            if self._now_s >= self._takes_at_s or not self._pause_s:
+                self._pause_s = min(max(2 * self._pause_s, _PAUSE_S_MIN), _PAUSE_S_MAX)
+                self._takes_at_s = self._now_s + self._pause_s
+        self._pending = {
+            partition: self._pending.get(partition, self._now_s)
+            for partition in assignment.proposed_to(self._name)
+            if partition not in progress.served and partition not in progress.failed
+        }
+        self._donors = {each: it for each, it in self._donors.items() if each in self._pending}
+
+    def _is_serving(self, assignment: Assignment, progress: Progress) -> bool:
+        """A worker that loads its partitions again, as after a new session, keeps its state."""
+        was_serving = self._name in assignment.serving
+        goes_on = bool(progress.served) or (was_serving and bool(self._pending))
+        return goes_on and not progress.is_stalled
+
+    def _to_pass_on(self, assignment: Assignment, progress: Progress) -> list[int]:
+        """The partitions that have failed for the first time, or have stayed for long enough."""
+
+        def is_due(partition: int) -> bool:
+            if (retry := assignment.retries.get(partition)) is None:
+                return True
+            stay_s = 2 ** min(retry.failures - 1, _STAY_DOUBLINGS_MAX)
+            return self._has_passed(progress.failed[partition] + stay_s)
+
+        failed = progress.failed.keys() - progress.loading
+        own = assignment.proposed_to(self._name)
+        return [partition for partition in own if partition in failed and is_due(partition)]
+
+    def _has_nothing_to_serve(self, assignment: Assignment, weights: Weights) -> bool:
+        """Whether others serve, and this worker's share is empty, or is one damaged partition."""
+        share, retries = assignment.shares[self._name], assignment.retries
+        is_damaged = len(share) == 1 and share[0] in retries and retries[share[0]].failures > 1
+        return (
+            bool(assignment.serving - {self._name})
+            and (is_damaged or not share)
+            and not rules.surplus(assignment, weights, self._name, 1)
+        )
+
+    def _room(self, assignment: Assignment, weights: Weights, progress: Progress) -> int:
+        """How many partitions the worker may take now."""
+        shortfalls = rules.shortfalls(assignment, weights)
+        own_shortfall = shortfalls.pop(self._name, 0)
+        if shortfalls != self._shortfalls:
+            self._shortfalls, self._shortfalls_s = shortfalls, self._now_s
+        if progress.is_stalled or not self._has_passed(self._takes_at_s):
+            return 0
+        # A donor that does not release must not keep the worker from its other donors for ever.
+        for partition, since_s in self._pending.items():
+            if partition in progress.loading or not self._has_passed(since_s + self._timeout_s):
+                return 0
+        without_owner = assignment.retries.keys() & assignment.shares[self._name]
+        if self._shunned and len(without_owner) > 1:
+            return 0
+        most = _TAKEN_MAX if progress.served and not self._shunned else 1
+        # What it took beyond its fair share would move again, unless the others are stuck.
+        if shortfalls and not self._has_passed(self._shortfalls_s + self._timeout_s):
+            return min(most, own_shortfall)
+        return most
+
+    def _has_passed(self, time_s: float) -> bool:
+        """If the time has not come yet, the worker decides again when it comes."""
+        if time_s > self._now_s:
+            self.due_s = min(self.due_s, time_s)
+        return time_s <= self._now_s

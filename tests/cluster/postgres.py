@@ -1,0 +1,41 @@
+"""A PostgreSQL with its default settings, from Debian's package."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from cluster.processes import wait_until
+from support.needs import give_up
+from support.ports import free_ports
+
+
+@contextmanager
+def postgres() -> Iterator[str]:
+    """The URL of an empty database."""
+    programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)
+    if programs is None:
+        give_up("Programs are missing: sudo apt-get install postgresql")
+    programs, (port,) = programs.parent, free_ports(1)
+    user = "postgres" if os.geteuid() == 0 else None  # it refuses to run as root
+    with tempfile.TemporaryDirectory() as folder:  # pytest's folders are closed to that user
+        if user:
+            shutil.chown(folder, user)
+        options = {"user": user, "cwd": folder, "stdout": subprocess.DEVNULL}
+        initdb = [programs / "initdb", "-N", "-A", "trust", "-U", "postgres", "data"]
+        subprocess.run(initdb, check=True, **options)
+        address = ["-h", "127.0.0.1", "-p", str(port)]
+        command = [programs / "postgres", "-D", "data", "-k", "", *address]
+        with subprocess.Popen(command, **options) as server:
+            try:
+                probe = [programs / "pg_isready", "-q", *address]
+                wait_until(lambda: subprocess.call(probe) == 0, "PostgreSQL has started")
+                yield f"postgresql://postgres@127.0.0.1:{port}/postgres"
+            finally:
+                server.send_signal(signal.SIGQUIT)

@@ -1,0 +1,208 @@
+"""The files of docs/howto/owners.md, on a real PostgreSQL, uvicorn and gunicorn."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import signal
+import socket
+import subprocess
+import sys
+import textwrap
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPConnection
+
+import pytest
+from click.testing import CliRunner
+from cluster.cell_servers import cell_of, ready
+from cluster.postgres import postgres
+from cluster.processes import ROOT, inside, wait_until
+from support.needs import give_up
+from support.ports import free_ports
+
+from ringleader import errors, live
+from ringleader.cli.app import app
+
+pytestmark = pytest.mark.soak
+
+PAGE = (ROOT / "docs/howto/owners.md").read_text("utf-8")
+BLOCKS = [textwrap.dedent(each) for each in re.findall(r"```\w+\n(.*?)```", PAGE, re.S)]
+FILES = {found[1]: each for each in BLOCKS if (found := re.match(r"# (\w+\.py)", each))}
+KEYS = [f"user-{number}" for number in range(100)]
+
+
+def block(beginning):
+    (found,) = [each for each in BLOCKS if each.startswith(beginning)]
+    return found
+
+
+def statement(name):
+    return re.search(rf'{name} = """(.*?)"""', FILES["visits.py"], re.S)[1]
+
+
+def ask(address, method, path):
+    with closing(HTTPConnection(address, timeout=30)) as connection:
+        connection.request(method, path)
+        response = connection.getresponse()
+        return response.status, response.read()
+
+
+@pytest.fixture
+def psycopg():
+    try:
+        import psycopg
+    except ImportError:
+        give_up("The packages for web services are missing: pip install --group web")
+    return psycopg
+
+
+@pytest.fixture
+def database(psycopg):
+    with postgres() as url:
+        with psycopg.connect(url) as db:
+            db.execute(block("CREATE TABLE"))
+        yield url
+
+
+class Service(ExitStack):
+    """The guide's servers, and a client that checks each count."""
+
+    def __init__(self, folder, hosts, database):
+        super().__init__()
+        self.folder, self.hosts, self.servers, self.addresses = folder, hosts, {}, {}
+        self.environment = os.environ | {"LOCK_HOSTS": hosts, "DATABASE_URL": database}
+        self.environment["HOME"] = str(folder)  # gunicorn makes a socket there
+        self.router, self._counts = self.enter_context(live.route(hosts, "/visits")), Counter()
+        for name, source in FILES.items():
+            (folder / name).write_text(source, "utf-8")
+
+    def start(self, name, file, **variables):
+        (port,) = free_ports(1)
+        self.addresses[name] = f"127.0.0.1:{port}"
+        line = FILES[file].partition("\n")[0].partition(": ")[2]
+        words = shlex.split(line.replace("0.0.0.0", "127.0.0.1").replace("8000", str(port)))
+        variables |= {"WORKER_NAME": name, "WORKER_ADDRESS": self.addresses[name]}
+        self.servers[name] = self.enter_context(
+            subprocess.Popen(
+                [*inside(), sys.executable, "-m", *words],
+                cwd=self.folder,
+                env=self.environment | variables,
+                start_new_session=True,
+            )
+        )
+        self.callback(self.signal, name, signal.SIGKILL)
+
+    def signal(self, name, number):
+        with suppress(ProcessLookupError):
+            os.killpg(self.servers[name].pid, number)
+
+    def readiness(self, name):
+        return ask(self.addresses[name], "GET", "/ready")[0]
+
+    def wait_ready(self, *names):
+        wait_until(lambda: all(self.readiness(name) == 200 for name in names), "they are ready")
+
+    def owners(self):
+        with suppress(errors.EmptyRingError):
+            return {self.router.owner(key).name for key in KEYS}
+        return set()
+
+    def visit_all(self):
+        def visit(key):
+            status, body = ask(self.router.owner(key).address, "POST", f"/visits/{key}")
+            return status != 421 and body
+
+        for key in KEYS:
+            self._counts[key] += 1
+            count = wait_until(lambda key=key: visit(key), f"{key} has an owner")
+            assert count == b"%d" % self._counts[key]
+
+
+@pytest.fixture
+def service(tmp_path, database):
+    with cell_of(tmp_path / "cell", 1) as hosts, Service(tmp_path, ready(hosts), database) as made:
+        yield made
+
+
+@pytest.mark.ci
+def test_a_new_owner_fences_a_write_that_has_begun_to_wait(psycopg, database):
+    store, write, token = statement("STORE_TOKEN"), statement("WRITE"), 2**62
+    with (
+        ThreadPoolExecutor() as pool,
+        psycopg.connect(database, autocommit=True) as old,
+        psycopg.connect(database, autocommit=True) as new,
+    ):
+        old.execute(store, (0, token))
+        assert old.execute(write, ("key", 1, 0, token)).rowcount == 1
+        with new.transaction():
+            new.execute(store, (0, token + 1))
+            late = pool.submit(old.execute, write, ("key", 99, 0, token))
+            waiting = "SELECT FROM pg_locks WHERE NOT granted"
+            wait_until(lambda: late.done() or new.execute(waiting).rowcount, "the write waits")
+        assert late.result().rowcount == 0
+        old.execute(store, (0, token))  # a paused `on_gain` cannot lower the token either
+        assert new.execute(write, ("key", 2, 0, token + 1)).rowcount == 1
+
+
+@pytest.mark.ci("asgi.py")
+@pytest.mark.parametrize("file", ["asgi.py", "wsgi.py"])
+def test_a_server_hands_over_although_a_request_is_open(service, file):
+    service.start("a", file)
+    service.start("b", "wsgi.py")
+    service.wait_ready("a", "b")
+    service.visit_all()
+    slow = f"\n@app.get('/slow')\ndef slow():\n    open({str(service.folder / 'gate')!r}).read()\n"
+    (service.folder / file).write_text(f"{FILES[file]}{slow}    return 'done'\n", "utf-8")
+    os.mkfifo(service.folder / "gate")
+    service.start("c", file)
+    service.wait_ready("c")
+    with ThreadPoolExecutor() as pool:
+        request = pool.submit(ask, service.addresses["c"], "GET", "/slow")
+        with open(service.folder / "gate", "wb"):  # the request has begun, and ends with this block
+            service.servers["c"].terminate()
+            wait_until(lambda: service.owners() == {"a", "b"}, "c has left", 20)
+            service.visit_all()
+        assert request.result()[0] == 200
+    service.servers["c"].wait(60)
+
+
+def test_a_pause_a_kill_and_a_sick_server_lose_no_visit(service):
+    for name, file in (("a", "asgi.py"), ("b", "wsgi.py"), ("c", "asgi.py")):
+        service.start(name, file)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        service.wait_ready(*"abc")
+        url = f"postgresql://127.0.0.1:{closed.getsockname()[1]}"
+        service.start("sick", "wsgi.py", DATABASE_URL=url)
+        wait_until(lambda: service.readiness("sick"), "it has started")
+        for name, number in (("a", signal.SIGSTOP), ("b", signal.SIGKILL)):
+            service.visit_all()
+            service.signal(name, number)
+            wait_until(lambda name=name: name not in service.owners(), "its session has expired")
+            service.visit_all()
+            service.signal(name, signal.SIGCONT)
+            assert service.readiness("sick") == 503
+    service.wait_ready("a")
+    service.visit_all()
+
+
+def test_another_number_of_partitions_keeps_all_counts(service):
+    service.start("a", "asgi.py")
+    service.wait_ready("a")
+    service.visit_all()
+    service.servers["a"].terminate()
+    service.servers["a"].wait(60)
+    for line in block("ringleader cell rm").splitlines():
+        done = CliRunner().invoke(app, [*line.split()[1:], "--hosts", service.hosts])
+        assert done.exit_code == 0, done.output
+    with pytest.raises(errors.SettingError, match="Change the number of partitions"):
+        live.own(service.hosts, "/visits", "old", partitions=64)
+    script = service.folder / "repartition.py"
+    subprocess.run([sys.executable, script], env=service.environment, check=True)
+    (service.folder / "visits.py").write_text(FILES["visits.py"].replace("64", "256"), "utf-8")
+    service.start("b", "wsgi.py")
+    service.wait_ready("b")
+    service.visit_all()
