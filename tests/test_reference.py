@@ -38,6 +38,16 @@ def test_every_public_name_has_a_docstring(reference: api.Reference) -> None:
     assert [path for path, doc in reference.docs().items() if not doc] == []
 
 
+def test_every_public_member_is_in_the_reference(reference: api.Reference) -> None:
+    assert reference.lacking() == []
+
+
+def test_a_missing_inherited_member_is_noticed() -> None:
+    entry = Entry("ringleader.live.Router", "close", without="state")
+    lacking = api.Reference((Page("page", "Page", "", (Section("Names", (entry,)),)),)).lacking()
+    assert lacking == ["ringleader.live.Router.owner", "ringleader.live.Router.stale"]
+
+
 def test_a_missing_docstring_is_noticed(tmp_path: Path) -> None:
     path = tmp_path / "made_up.py"
     path.write_text("class A:\n    def bare(self): ...\n    def _own(self): ...\n", "utf-8")

@@ -29,6 +29,7 @@ class Item:
     constructor: bool = True
     hidden: str = ""
     members: dict[str, Definition] = field(default_factory=dict)
+    without: tuple[str, ...] = ()
 
     @property
     def file(self) -> str:
@@ -65,6 +66,21 @@ class Reference:
         for item in self.items:
             docs |= {f"{item.path}.{name}": member.doc for name, member in item.members.items()}
         return docs
+
+    def lacking(self) -> list[str]:
+        """The public members of the classes that no page describes, or leaves out on purpose."""
+        classes = [
+            item
+            for item in self.items
+            if isinstance(item.target, Definition) and isinstance(item.target.node, ast.ClassDef)
+        ]
+        lacking = []
+        for item in classes:
+            bases = [each for each in classes if each.target in item.target.lineage]
+            known = {*item.without, *(name for each in bases for name in each.members)}
+            public = _members(item.target, Entry(item.path, ALL, inherited=True))
+            lacking += [f"{item.path}.{name}" for name in public if name not in known]
+        return lacking
 
     def files(self) -> dict[str, str]:
         written = {f"reference/api/{page.name}.md": self._page(page) for page in self.pages}
@@ -160,7 +176,7 @@ def _items(page: Page, entry: Entry) -> Iterator[Item]:
             page, entry.path, entry.path.rpartition(".")[2], target, entry.constructor, entry.hidden
         )
         if isinstance(target.node, ast.ClassDef):
-            item.members = _members(target, entry)
+            item.members, item.without = _members(target, entry), tuple(entry.without.split())
         yield item
         return
     if entry.path != page.module:

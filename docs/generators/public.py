@@ -28,7 +28,7 @@ class Entry:
         path: the import path.
         members: the public members of a module or a class, separated by spaces, or `ALL`.
         inherited: whether `ALL` includes the members of base classes.
-        without: the members that `ALL` leaves out.
+        without: the members that are left out on purpose. A test finds any other that is missing.
         constructor: False for a class whose instances only the package creates.
         hidden: the arguments of the constructor that are left out.
     """
@@ -84,11 +84,16 @@ PAGES = (
                 (
                     Entry("ringleader.HashRing", ALL, inherited=True),
                     Entry("ringleader.Node", "with_weight"),
-                    Entry("ringleader.Replicas", "parse check choose handoffs"),
+                    Entry(
+                        "ringleader.Replicas",
+                        "parse check choose handoffs",
+                        without="across is_even rule",
+                    ),
                     Entry("ringleader.Exclusion"),
                     Entry(
                         "ringleader.placement.RingStats",
                         "load peak_to_mean least_to_mean deviation",
+                        without="of of_replicas expected",
                     ),
                     Entry("ringleader.placement.load_ring"),
                     Entry("ringleader.placement.load_locator"),
@@ -124,7 +129,15 @@ PAGES = (
             Section(
                 "Moving data",
                 (
-                    Entry("ringleader.placement.located.Located", "diff", constructor=False),
+                    Entry(
+                        "ringleader.placement.located.Located",
+                        "diff",
+                        constructor=False,
+                        # The page of `HashRing` has these.
+                        without="nodes names nbytes node set_nodes update_node int_keys snapshot "
+                        "lookup lookup_names group_keys lookup_replicas handoffs local_first "
+                        "assign_bounded",
+                    ),
                     Entry("ringleader.placement.moved"),
                     Entry("ringleader.placement.Movement", ALL, constructor=False),
                     Entry("ringleader.placement.KeyMovement", "count share", constructor=False),
@@ -166,7 +179,7 @@ PAGES = (
                     Entry("ringleader.placement.Rendezvous", ALL, inherited=True),
                     Entry("ringleader.placement.AnchorHash", ALL, inherited=True),
                     Entry("ringleader.placement.MementoHash", ALL, inherited=True),
-                    Entry("ringleader.placement.SampledStats", "error chi_square"),
+                    Entry("ringleader.placement.SampledStats", ALL, inherited=True),
                 ),
                 "[Placement formats](../../formats/placement.md) defines these algorithms.",
             ),
@@ -190,7 +203,7 @@ PAGES = (
                 "Shuffle sharding",
                 (
                     Entry("ringleader.placement.ShuffleShards", ALL),
-                    Entry("ringleader.placement.Subset", constructor=False),
+                    Entry("ringleader.placement.Subset", ALL, inherited=True, constructor=False),
                     Entry("ringleader.placement.Overlap", "share most_shared", constructor=False),
                     Entry("ringleader.placement.SmallZoneWarning", constructor=False),
                 ),
@@ -204,7 +217,7 @@ PAGES = (
                     Entry("ringleader.placement.Partitions", ALL, inherited=True),
                     Entry("ringleader.placement.Rebalance"),
                     Entry("ringleader.placement.partitions.Moves"),
-                    Entry("ringleader.placement.PartitionStats"),
+                    Entry("ringleader.placement.PartitionStats", without="of of_replicas expected"),
                     Entry(
                         "ringleader.placement.partition_plan",
                         "Topology server_of shares cells limits",
@@ -216,21 +229,10 @@ PAGES = (
                 (
                     Entry("ringleader.placement.IntKeyWarning"),
                     Entry("ringleader.placement.KetamaRing", ALL, inherited=True),
-                    Entry(
-                        "ringleader.placement.NginxRing",
-                        "servers add_node remove_node set_weight from_bytes",
-                    ),
-                    Entry(
-                        "ringleader.placement.EnvoyRing",
-                        "servers minimum_ring_size maximum_ring_size hash_function from_bytes",
-                    ),
-                    Entry(
-                        "ringleader.placement.TokenRing",
-                        "token_column partition_key vnodes signed_tokens tokens_of "
-                        "get_nodes_by_token lookup_tokens add_node remove_node set_weight "
-                        "from_bytes",
-                    ),
-                    Entry("ringleader.placement.RedisSlots", ALL),
+                    Entry("ringleader.placement.NginxRing", ALL, inherited=True),
+                    Entry("ringleader.placement.EnvoyRing", ALL, inherited=True),
+                    Entry("ringleader.placement.TokenRing", ALL, inherited=True),
+                    Entry("ringleader.placement.RedisSlots", ALL, inherited=True),
                 ),
                 "[Placement formats](../../formats/placement.md) defines how each of these "
                 "places keys.",
@@ -298,6 +300,7 @@ PAGES = (
                     Entry(
                         "ringleader.availability.Model",
                         "live quorum availability blind sample estimate",
+                        without="of",
                     ),
                     Entry("ringleader.availability.Availability", ALL),
                     Entry("ringleader.availability.avoids"),
@@ -308,9 +311,15 @@ PAGES = (
                     Entry("ringleader.availability.Choice", ALL),
                     Entry("ringleader.availability.quorums"),
                     Entry("ringleader.availability.meet"),
-                    Entry("ringleader.availability.AtLeast"),
-                    Entry("ringleader.availability.InEach"),
-                    Entry("ringleader.availability.Estimate", "agrees_with"),
+                    Entry(
+                        "ringleader.availability.AtLeast",
+                        without="holds nodes_survived words datacenters_survived survives",
+                    ),
+                    Entry(
+                        "ringleader.availability.InEach",
+                        without="holds nodes_survived words datacenters_survived survives",
+                    ),
+                    Entry("ringleader.availability.Estimate", "agrees_with", without="of"),
                 ),
             ),
         ),
@@ -338,12 +347,12 @@ PAGES = (
                     Entry("ringleader.replicated.get_alarm"),
                     Entry("ringleader.replicated.list_alarms"),
                     Entry("ringleader.replicated.AlarmInfo", constructor=False),
-                    Entry("ringleader.replicated.Table", ALL),
-                    Entry("ringleader.replicated.TableSet", ALL),
-                    Entry("ringleader.replicated.TableQueue", ALL),
+                    Entry("ringleader.replicated.Table", ALL, inherited=True),
+                    Entry("ringleader.replicated.TableSet", ALL, inherited=True),
+                    Entry("ringleader.replicated.TableQueue", ALL, inherited=True),
                     Entry("ringleader.replicated.StoredAs"),
                     Entry("ringleader.replicated.Member", ALL, constructor=False),
-                    Entry("ringleader.replicated.Watch", "close", constructor=False),
+                    Entry("ringleader.replicated.Watch", ALL, constructor=False),
                     Entry("ringleader.replicated.Lead", "get", constructor=False),
                     Entry("ringleader.replicated.AsyncLead", "get", constructor=False),
                     Entry("ringleader.replicated.connect"),
@@ -388,7 +397,7 @@ PAGES = (
                 ),
             ),
             Section("With asyncio", (Entry("ringleader.consensus.aio", ALL),)),
-            Section("Settings", (Entry("ringleader.consensus.config.CoreConfig"),)),
+            Section("Settings", (Entry("ringleader.consensus.config.CoreConfig", "lease_ticks"),)),
             Section(
                 "The log",
                 (
@@ -443,7 +452,7 @@ PAGES = (
             Section(
                 "Messages",
                 (
-                    Entry("ringleader.consensus.raft.messages", ALL),
+                    Entry("ringleader.consensus.raft.messages", ALL, inherited=True),
                     Entry("ringleader.consensus.raft.wire", "encode decode"),
                     Entry("ringleader.consensus.wire"),
                     Entry("ringleader.consensus.wire.Codec", "encode decode"),
@@ -471,7 +480,7 @@ PAGES = (
                 "The core",
                 (
                     Entry("ringleader.consensus.paxos"),
-                    Entry("ringleader.consensus.paxos.MultiPaxos", ALL),
+                    Entry("ringleader.consensus.paxos.MultiPaxos", ALL, inherited=True),
                     Entry("ringleader.consensus.paxos.Config"),
                     Entry("ringleader.consensus.paxos.Status"),
                     Entry("ringleader.consensus.paxos.PeerStatus"),
@@ -525,10 +534,10 @@ PAGES = (
                 "The client",
                 (
                     Entry("ringleader.locks.aio.connect"),
-                    Entry("ringleader.locks.aio.Cell", ALL, constructor=False),
-                    Entry("ringleader.locks.aio.Held", ALL, constructor=False),
+                    Entry("ringleader.locks.aio.Cell", ALL, inherited=True, constructor=False),
+                    Entry("ringleader.locks.aio.Held", ALL, inherited=True, constructor=False),
                     Entry("ringleader.locks.aio.Election", ALL),
-                    Entry("ringleader.locks.aio.Cache", ALL, constructor=False),
+                    Entry("ringleader.locks.aio.Cache", ALL, inherited=True, constructor=False),
                 ),
             ),
         ),
@@ -553,18 +562,18 @@ PAGES = (
                 "Exclusive owners",
                 (
                     Entry("ringleader.live.own"),
-                    Entry("ringleader.live.Owner", ALL, constructor=False),
+                    Entry("ringleader.live.Owner", ALL, inherited=True, constructor=False),
                     Entry("ringleader.live.route"),
-                    Entry("ringleader.live.Router", ALL, constructor=False),
+                    Entry("ringleader.live.Router", ALL, inherited=True, constructor=False),
                 ),
             ),
             Section(
                 "asyncio",
                 (
                     Entry("ringleader.live.aio.own"),
-                    Entry("ringleader.live.aio.Owner", "close", constructor=False),
+                    Entry("ringleader.live.aio.Owner", ALL, inherited=True, constructor=False),
                     Entry("ringleader.live.aio.route"),
-                    Entry("ringleader.live.aio.Router", "close", constructor=False),
+                    Entry("ringleader.live.aio.Router", ALL, inherited=True, constructor=False),
                 ),
             ),
         ),
@@ -601,7 +610,11 @@ PAGES = (
                         ALL,
                         without="close_snapshot frees_segment unpin",
                     ),
-                    Entry("ringleader.storage.wal.GroupStorage", ALL),
+                    Entry(
+                        "ringleader.storage.wal.GroupStorage",
+                        ALL,
+                        without="close_snapshot frees_segment unpin",
+                    ),
                     Entry("ringleader.storage.directory"),
                     Entry(
                         "ringleader.storage.directory.Directory",
@@ -611,7 +624,9 @@ PAGES = (
                     ),
                     Entry("ringleader.storage.files", "Disk Reader"),
                     Entry("ringleader.storage.memory", "MemoryStorage MemoryDisk"),
-                    Entry("ringleader.storage.record.LogIdentity"),
+                    Entry(
+                        "ringleader.storage.record.LogIdentity", without="to_bytes from_bytes tag"
+                    ),
                 ),
             ),
         ),
