@@ -47,6 +47,7 @@ PAGES_NOT_RUN = {
     },
     "docs/reference/certificates.md": "it needs OpenSSL: monitor/test_certificates.py runs it",
     "docs/howto/failover.md": "it needs three machines: frameworks/test_failover.py runs it",
+    "docs/howto/owners.md": "it needs workers: test_owners.py and test_owners_web.py run it",
     "docs/howto/datacenters.md": "it starts its own cluster: test_manual_trials.py runs it",
     **{
         f"docs/howto/{page}.md": "it shows outputs, which cli/test_placement_pages.py compares"

@@ -305,6 +305,24 @@ def test_a_worker_that_is_cut_off_stops_first_and_returns(hosts, workers):
     have([a, b], 8, 8)
 
 
+def test_a_partition_that_falls_due_in_jeopardy_is_gained_when_that_ends(hosts, workers):
+    relay, has_begun = workers.enter_context(closing(Relay(hosts))), threading.Event()
+
+    def load(partition, token):
+        if not has_begun.is_set():
+            has_begun.set()
+            wait_until(lambda: relay.is_down and a.state != "safe", "it is in doubt", step=0.005)
+            fail(partition, token)
+
+    a = workers.start("a", relay.host, partitions=1, on_gain=load, timeout=12)
+    assert has_begun.wait(LONG_S)
+    relay.is_down = True
+    wait_until(lambda: a.state != "safe", "it is in doubt", step=0.005)
+    time.sleep(1.2)  # the pause after the failure ends meanwhile
+    relay.is_down = False
+    owns(a, [0])
+
+
 @pytest.mark.ci("ours")
 def test_a_lock_that_somebody_breaks_is_lost_and_taken_again(hosts, path, workers):
     cell = workers.enter_context(locks.connect(hosts))

@@ -106,10 +106,9 @@ class Terms(Worker):
         self._said = ""
 
     def want(self, session: Session, partitions: Iterable[int]) -> None:
-        """The locks are asked for in the order of the partitions."""
-        if (wanted := (session, dict.fromkeys(partitions))) != self._wanted:
-            self._wanted = wanted
-            self._wake.set()
+        """Ask for the locks in this order.  Call this again when the session is safe again."""
+        self._wanted = session, dict.fromkeys(partitions)
+        self._wake.set()
 
     def refuse_a_handler(self) -> None:
         """Raise an error if the caller is a handler, which would wait for itself in `close`."""
