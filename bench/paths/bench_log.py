@@ -7,11 +7,13 @@ NumPy's columns have their room in advance, and cannot be compacted or protect a
 
 from __future__ import annotations
 
+import itertools
 import mmap
 import operator
 import pickle
 import sqlite3
 import struct
+import threading
 import zlib
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -24,8 +26,9 @@ import numpy as np
 import pytest
 
 from bench.page.contents import REFERENCE
+from bench.paths import rocksdb
 from bench.support.cases import SEED, scaled
-from bench.support.harness import Absent, Case, Compare, Contestant, Faster, Within
+from bench.support.harness import Absent, Case, Compare, Contestant, Faster, Kind, Within
 from bench.support.peers import missing
 from ringleader._internal.descriptors import sync
 from ringleader._reference import log as reference
@@ -454,28 +457,61 @@ def test_append_durably(compare: Compare, tmp_path: Path, size: int) -> None:
         compare(Case(f"`DurableLog.append` of rows, {size:,} at a time", "entry", contestants))
 
 
+def behind_one_lock(stack: ExitStack, path: Path, payload: bytes, calls: int) -> Callable[[], int]:
+    """A lap of one of the threads that share a connection to SQLite."""
+    insert, lock = with_sqlite(stack, path, [payload], 1).run, threading.Lock()
+
+    def lap() -> int:
+        count = 0
+        for _ in range(calls):
+            with lock:
+                count += insert()
+        return count
+
+    return lap
+
+
+def with_rocksdb(stack: ExitStack, path: Path, payload: bytes, calls: int) -> Callable[[], int]:
+    """A lap of one of the threads that share a database."""
+    base, indexes = stack.enter_context(closing(rocksdb.RocksDB(path))), itertools.count(1)
+
+    def lap() -> int:
+        before = base.write_count
+        for _ in range(calls):
+            base.put(next(indexes).to_bytes(8), payload)
+        return min(calls, base.write_count - before)
+
+    return lap
+
+
 @pytest.mark.parametrize("threads", [1, 8, 32])
 def test_append_in_threads(compare: Compare, tmp_path: Path, threads: int) -> None:
     """Each thread appends single entries of 100 bytes, and waits until each is durable.
 
-    The threads share one `DurableLog`. With SQLite, each has its own connection to one database.
+    The threads share one `DurableLog` or one RocksDB, which both let them share their syncs. With
+    SQLite they share one connection, because several would contend for its write lock.
     """
-    payloads, calls = [bytes(100)], scaled(max(16, 128 // threads), 2)
+    payload, calls = bytes(100), scaled(max(16, 128 // threads), 2)
 
     with ExitStack() as stack:
         log = stack.enter_context(DurableLog(tmp_path / "log"))
-        bases = [with_sqlite(stack, tmp_path / "sqlite", payloads, calls) for _ in range(threads)]
         pool = stack.enter_context(ThreadPoolExecutor(threads))
 
         def with_log() -> int:
-            return len({log.append(1, payloads) for _ in range(calls)})
+            return len({log.append(1, [payload]) for _ in range(calls)})
 
-        def together(laps: list[Callable[[], int]]) -> Callable[[], int]:
-            return lambda: sum(pool.map(operator.call, laps))
+        def together(name: str, lap: Callable[[], int], kind: Kind = "peer") -> Contestant:
+            laps = [lap] * threads
+            return Contestant(
+                name, lambda: sum(pool.map(operator.call, laps)), calls * threads, kind
+            )
 
         contestants = [
-            Contestant("ringleader", together([with_log] * threads), calls * threads, "ours"),
-            Contestant("SQLite", together([it.run for it in bases]), calls * threads),
+            together("ringleader", with_log, "ours"),
+            together("SQLite", behind_one_lock(stack, tmp_path / "sqlite", payload, calls)),
+            together("RocksDB", with_rocksdb(stack, tmp_path / "rocksdb", payload, calls))
+            if rocksdb.LIBRARY
+            else Absent("RocksDB", "it is not installed (Debian: apt-get install librocksdb-dev)"),
         ]
         title = f"`DurableLog.append` of one entry, from {threads} thread{'s' * (threads > 1)}"
         compare(Case(title, "entry", contestants))

@@ -102,8 +102,12 @@ LIBRARIES = {
         "pysyncobj",
     ),
     "redis-py": Library("Its `key_slot` gets keys that are already `bytes`.", "redis.crc", "redis"),
+    "RocksDB": Library(
+        "Threads call its C API through ctypes, with `sync` on, and share the syncs of its log."
+    ),
     "SQLite": Library(
-        "It commits each batch as one transaction, with a write-ahead log and `synchronous = FULL`."
+        "It commits each batch as one transaction, with a write-ahead log and "
+        "`synchronous = FULL`. Threads share one connection behind a lock."
     ),
     "Swift": Library(
         "OpenStack's `RingBuilder` gets the same devices and zones.", "swift.common.ring.builder"
@@ -138,7 +142,8 @@ def missing(*names: str) -> str | None:
 
 def versions() -> dict[str, str]:
     """Return the version of every library, or "not installed"."""
-    found = {"SQLite": sqlite3.sqlite_version, "libraft": _libraft(), "etcd raft": _etcd_raft()}
+    found = {"SQLite": sqlite3.sqlite_version, "etcd raft": _etcd_raft()}
+    found |= {"libraft": _of_pkg_config("raft"), "RocksDB": _of_pkg_config("rocksdb")}
     for name, library in LIBRARIES.items():
         if library.module:
             try:
@@ -148,8 +153,8 @@ def versions() -> dict[str, str]:
     return {name: found[name] or "not installed" for name in LIBRARIES}
 
 
-def _libraft() -> str:
-    command = ["pkg-config", "--modversion", "raft"]
+def _of_pkg_config(package: str) -> str:
+    command = ["pkg-config", "--modversion", package]
     try:
         asked = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)
     except OSError:
