@@ -13,6 +13,7 @@ from __future__ import annotations
 import argparse
 import json
 import sys
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from itertools import groupby
@@ -20,8 +21,8 @@ from pathlib import Path
 from time import monotonic, time
 from typing import Any
 
-from bench.page.contents import WRITTEN, rank
-from bench.support import builds, environment, report, runner, servers, terminal, versus
+from bench.page.contents import HOT_PATHS, WRITTEN, covers, rank
+from bench.support import builds, environment, layouts, report, runner, servers, terminal, versus
 from bench.support.journal import DEADLINE, POSITION
 from bench.support.runner import Listed, UsageError
 
@@ -133,6 +134,41 @@ def unmeasured(chosen: argparse.Namespace, cases: list[Listed]) -> list[Listed]:
     return [case for case in cases if case.name not in measured]
 
 
+def run_group(
+    chosen: argparse.Namespace, group: list[Listed], variables: dict[str, str]
+) -> tuple[int, list[dict[str, Any]]]:
+    """Run cases in one process, and the page's hot paths in one more for each further layout.
+
+    Returns the status of pytest, and an entry for each case that all its processes have finished.
+    """
+    has_layouts = chosen.page and not chosen.passed_on
+    hot = [it for it in group if any(covers(name, it.name) for name in HOT_PATHS.cases)]
+    runs = [group] + [hot] * (layouts.LAYOUTS - 1) if hot and has_layouts else [group]
+    options = chosen.passed_on or ["--benchmark-quiet"]
+    status, found = 0, defaultdict(list)
+    for number, cases in enumerate(runs):
+        layout = {layouts.LAYOUT: str(number)} if number else {}
+        arguments = [*(case.address for case in cases), *options]
+        done, entries = runner.run_pytest(arguments, variables | layout, keeps_interrupted=True)
+        status = done.returncode or status
+        for entry in entries:
+            found[entry["case"]].append(entry)
+        if status == runner.INTERRUPTED:
+            break
+    due = Counter(case.name for cases in runs for case in cases)
+    return status, [one_entry(own) for name, own in found.items() if len(own) == due[name]]
+
+
+def one_entry(entries: list[dict[str, Any]]) -> dict[str, Any]:
+    """Join what several processes have measured of one case. One failure fails it."""
+    first = next((each for each in entries if each["outcome"] != "passed"), entries[0])
+    if len(entries) == 1 or first["outcome"] != "passed":
+        return first
+    paired = layouts.joined([each["extra_info"]["paired"] for each in entries])
+    seconds = sum(each["seconds"] for each in entries)
+    return first | {"extra_info": {"paired": paired}, "seconds": seconds}
+
+
 def measure(chosen: argparse.Namespace, cases: list[Listed], variables: dict[str, str]) -> int:
     began, since = datetime.now(UTC), monotonic()
     run: dict[str, Any] = {
@@ -162,12 +198,8 @@ def measure(chosen: argparse.Namespace, cases: list[Listed], variables: dict[str
             status = 1
             break
         position = {POSITION: f"{cases.index(group[0])}/{len(cases)}"}
-        options = chosen.passed_on or ["--benchmark-quiet"]
-        addresses = [case.address for case in group]
-        done, entries = runner.run_pytest(
-            [*addresses, *options], variables | position, keeps_interrupted=True
-        )
-        status = status or int(done.returncode != 0)
+        returncode, entries = run_group(chosen, group, variables | position)
+        status = status or int(returncode != 0)
         for entry in entries:
             run["pending"].remove(entry["case"])
             offered.update(entry["offered"])
@@ -180,7 +212,7 @@ def measure(chosen: argparse.Namespace, cases: list[Listed], variables: dict[str
         # After each suite, so that an interrupted run keeps what it has.
         if run["benchmarks"]:
             path.write_text(json.dumps(run, indent=1) + "\n", encoding="utf-8")
-        if done.returncode == runner.INTERRUPTED:
+        if returncode == runner.INTERRUPTED:
             raise KeyboardInterrupt
     if summary := terminal.summary(run["benchmarks"]):
         print(f"{summary}\n")

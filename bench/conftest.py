@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from bench.support import cases
+from bench.support import cases, layouts
 from bench.support.harness import Case, Compare, Record, Result, Seconds, measure
 from bench.support.journal import JOURNAL, RECORDED, Journal
 
@@ -22,6 +22,13 @@ from bench.support.journal import JOURNAL, RECORDED, Journal
 def pytest_configure(config: pytest.Config) -> None:
     if path := os.environ.get(JOURNAL):
         config.pluginmanager.register(Journal(Path(path)))
+
+
+@pytest.fixture(autouse=True)
+def layout() -> list[bytearray]:
+    """Give the case the layout of memory that this process was told to have."""
+    number = os.environ.get(layouts.LAYOUT)
+    return layouts.scatter(int(number)) if number else []
 
 
 def add_benchmarks(benchmark: Any, key: str, title: str, seconds: Seconds) -> None:

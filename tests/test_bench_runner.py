@@ -335,3 +335,28 @@ def test_nodes_run_the_version_that_is_compared(support: Load, tmp_path: Path) -
     (case,) = runner.choose(runner.catalog(["cluster"], {}), ["load[set-pipelined]"])
     with pytest.raises(versus.TurnError, match="exit status 77"):
         versus.take_turn(case, runner.peers_variable([]), versus.Build("broken", tmp_path))
+
+
+# --- layouts -------------------------------------------------------------------------------------
+
+
+def test_each_process_of_a_hot_path_is_one_round(support: Load) -> None:
+    def result(ours: list[float], theirs: list[float], others: float | None) -> dict[str, Any]:
+        scores = [{"name": "ringleader", "rounds_ns": ours}, {"name": "peer", "rounds_ns": theirs}]
+        return {"rounds": 3, "scores": scores, "others": others}
+
+    lucky, usual = result([1, 1, 9], [3, 3, 3], None), result([2, 2, 2], [4, 4, 1], 0.2)
+    joined = support("layouts").joined([lucky, usual, usual])
+    assert [score["rounds_ns"] for score in joined["scores"]] == [[1, 2, 2], [3, 4, 4]]
+    assert (joined["scores"][1]["ratio"]["median"], joined["others"]) == (2, 0.2)
+
+
+@pytest.mark.soak
+@compiled
+def test_a_run_for_the_page_repeats_only_the_hot_paths(support: Load, tmp_path: Path) -> None:
+    cases = "log/match", "strings/list_of_str"
+    done = python("bench", "--small", "--page", "--case", *cases, "--output", tmp_path)
+    assert done.returncode == 0, done.stdout
+    (run,) = support("report").results(tmp_path)
+    rounds = {it["suite"]: it["extra_info"]["paired"]["rounds"] for it in run["benchmarks"]}
+    assert (rounds, run["pending"]) == ({"log": support("layouts").LAYOUTS, "strings": 2}, [])
