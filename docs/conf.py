@@ -4,7 +4,11 @@ import re
 import tomllib
 from pathlib import Path
 
+ROOT = Path(__file__).parents[1]
+
 project = "ringleader"
+release = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"]
+html_title = f"ringleader {release}"
 author = "the ringleader developers"
 extensions = ["myst_parser", "sphinx_reredirects"]
 html_theme = "furo"
@@ -20,7 +24,8 @@ def add_toctrees(app, name, source):
         for section in source[0].split("\n## ")[1:]:
             caption = section.partition("\n")[0]
             pages = "\n".join(re.findall(r"^- \[.*?\]\((\S+)\.md\)", section, re.MULTILINE))
-            source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n{pages}\n```\n"
+            if pages:
+                source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n{pages}\n```\n"
     elif name == "reference/api":
         pages = "\n".join(re.findall(r"^\| \[.*?\]\((\S+)\.md\)", source[0], re.MULTILINE))
         source[0] += f"\n```{{toctree}}\n:hidden:\n{pages}\n```\n"
@@ -28,5 +33,15 @@ def add_toctrees(app, name, source):
         source[0] += "\n```{toctree}\n:hidden:\n:glob:\nplacement-*\n```\n"
 
 
+def add_changelog(app, name, source):
+    """Show the repository's changelog. Its links to files outside the manual become plain text."""
+    if name == "changelog":
+        app.env.note_dependency(ROOT / "CHANGELOG.md")
+        text = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+        text = re.sub(r"\[([^]]*)\]\((?!docs/\S*\.md|https:|#)[^)]*\)", r"\1", text)
+        source[0] = text.replace("](docs/", "](")
+
+
 def setup(app):
+    app.connect("source-read", add_changelog)
     app.connect("source-read", add_toctrees)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from generators import api, cli, commands, limits, settings
 from generators.consensus import compared, keep_compared
+from generators.front_page import opening
 from generators.metrics import metrics
 from generators.placement import better_placements, comparison
 from generators.roles import roles, roles_svg
@@ -23,6 +24,7 @@ DOCS = Path(__file__).resolve().parent
 CONSENSUS = "../python/ringleader/consensus"
 
 PARTS: dict[str, dict[str, Callable[[], str]]] = {
+    "index.md": {"opening": opening},
     "howto/move-data.md": {"better": better_placements},
     "reference/algorithms.md": {"comparison": comparison},
     "reference/cluster-file.md": settings.CLUSTER_FILE,

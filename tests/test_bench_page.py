@@ -301,10 +301,9 @@ def assert_the_readme_repeats_the_page(root: Path) -> None:
         rows((root / name).read_text("utf-8"))
         for name in (contents.README, contents.PAGE, contents.TABLES)
     )
-    page = [it[:5] if len(it) == 7 else it for it in page]  # A hot path has two more columns.
     compared = [it[-5:] for it in page if re.match(r"too noisy|within 5%|\S+x \w+er \(", it[-1])]
     peers = [re.sub(r" \d+(\.\d+)+", "", it[2]) for it in compared]  # The README has no versions.
-    for _, ours, peer, _ in readme:
+    for _, ours, peer, _ in (it for it in readme if len(it) == 4):
         assert any(it[1].startswith(ours) for it in compared), "The README has drifted."
         assert any(it.startswith(peer.partition(",")[0]) for it in peers), "The README has drifted."
     titled = [it for it in compared if it[0]]
@@ -315,12 +314,11 @@ def assert_the_readme_repeats_the_page(root: Path) -> None:
 
 def test_the_readme_has_the_figures_of_the_page() -> None:
     assert_the_readme_repeats_the_page(ROOT)
-    readme, page = ((ROOT / it).read_text("utf-8") for it in (contents.README, contents.PAGE))
-    assert len(rows(readme)) == len(contents.PATHS_IN_README)
-    by_hand = readme.partition("## How it compares")[2].partition("<!--")[0]
-    figures = re.findall(r"[\d.]+x (?:faster|slower|higher)", " ".join(by_hand.split()))
-    assert len(figures) >= 10
-    assert [figure for figure in figures if f" {figure} (" not in page] == []
+    readme = (ROOT / contents.README).read_text("utf-8")
+    assert len(rows(readme)) == len(contents.PATHS_IN_README) + len(contents.PEERS_IN_README)
+    assert all(all(row) for row in rows(readme)), "A name in PEERS_IN_README matches no result."
+    by_hand = markers.rewrite(readme, dict.fromkeys(markers.read(readme), ""))
+    assert re.findall(r"[\d.]+x\s+(?:faster|slower|higher|lower)", by_hand) == []
 
 
 def test_the_chart_has_the_best_peer_and_the_known_libraries() -> None:
@@ -349,7 +347,7 @@ def test_the_page_names_every_loss_once() -> None:
         "failover/f": trial("Redis", "Rolling restart", Celery=outcome(1, repeats=3)),
     }
     summary = Summary(joined([results(cases)]))
-    page, readme = summary.of_page(), summary.of_readme()["Figures"]
+    page, readme = summary.of_page(), summary.of_readme()["Peers"]
     assert "\n|  |  | etcd 3.4 | 1/s, " in page["Headlines"]
     table, named = page["Losses"].split("\n\n")
     assert [line.split(" | ")[1] for line in table.splitlines()[2:]] == ["Script"]
@@ -364,13 +362,8 @@ def test_the_page_names_every_loss_once() -> None:
     assert "| ringleader with Raft | 1,300 | 1 |" in page["Jobs"]
     assert "".join(page.values()).count(COMMIT) == 1
 
-    for words in (
-        "ringleader lost 1 of 1,300 acknowledged jobs, and Redis with `min-replicas-to-write 1` "
-        "lost 5 of 50.",
-        "redis-py paused 2.5 to 3.0 s (with Redis Sentinel: 2.0 s, or until the fault ended)",
-        "Celery 6.0 s (6.2 s).",
-    ):
-        assert words in " ".join(readme.split())
+    assert "datacenter: 1 of 1,300, against 5 of 50 | BullMQ's Lua scripts: 6.00x slower" in readme
+    assert "| etcd | `SET` with 32 clients: 7.00x faster |  |" in readme
 
 
 def test_the_headlines_have_what_programs_use() -> None:
@@ -433,9 +426,11 @@ def test_the_hot_paths_are_written_alone_until_a_whole_run_replaces_them(
     assert written(copy)[3] == written(ROOT)[3]
     assert b"8.00 ns per key" in (copy / contents.CHART).read_bytes()
     for old, new in zip(before, generated(), strict=True):
-        assert [name for name in old if old[name] != new[name]] == ["Hot paths"]
+        changed = {name for name in old if old[name] != new[name]}
+        assert changed - contents.PATHS_ON_PAGE.keys() == {"Hot paths"}
         assert "commit ba987654" in new["Hot paths"]
-    assert "loop: 2.00x slower" in generated()[0]["Hot paths"]
+    assert "| numba 0.1 | 8.00 ns per key | 4.00x faster" in generated()[0]["The ring"]
+    assert "loop: 2.00x slower" in generated()[1]["Hot paths"]
     assert "took up to 40% of the cores" in generated()[0]["Hot paths"]
     assert_the_readme_repeats_the_page(copy)
 

@@ -67,6 +67,12 @@ HOT_PATHS = Section(
     ),
     lists_all=True,
 )
+#: The page's tables of them, each with its suites.
+PATHS_ON_PAGE = {
+    "The ring": ("scalar", "lookup", "vnodes"),
+    "The log": ("log",),
+    "While nodes are down": ("down",),
+}
 #: The README's words for some of them.
 PATHS_IN_README = {
     "lookup/array[10]": "Look up an array, 10 nodes",
@@ -250,6 +256,42 @@ HEADLINE_ROWS = (
     Headline("locks/lock[32]", WITH_KAZOO, is_close=True),
     Headline("objects/counter", "times of serial"),
 )
+
+
+@dataclass(frozen=True)
+class Contest:
+    """A cell of the README's comparison: the README's words for the work, and its row."""
+
+    work: str
+    case: str
+    key: str
+
+
+#: For each peer, the work in which ringleader has its main win, and that of its main loss.
+#: None stands for the jobs that are lost when a datacenter fails.
+PEERS_IN_README = {
+    "Valkey": (
+        Contest("`SET` in pipelines", "cluster/load[set-pipelined]", "load"),
+        Contest("Memory of an idle node", "cluster/idle_memory", "times"),
+    ),
+    "Redis": (None, Contest("BullMQ's Lua scripts", "production/bullmq", "times")),
+    "etcd": (
+        Contest("`SET` with 32 clients", "cluster/load[set-32]", "load"),
+        Contest("CPU of an idle node", "cluster/idle", "times"),
+    ),
+    "ZooKeeper": (
+        Contest("Locks with our client", "locks/lock[32]", "load"),
+        Contest("CPU of an idle node", "cluster/idle", "times"),
+    ),
+    "PySyncObj": (
+        Contest("A counter with 32 threads", "objects/counter", "times of threads"),
+        Contest("A single caller", "objects/counter", "times of serial"),
+    ),
+    "libraft": (
+        Contest("Batches of 1,024 proposals", "raft/propose_to_applied[3-1024]", WITH_DRIVER),
+        Contest("Single proposals", "raft/propose_to_applied[3-1]", WITH_DRIVER),
+    ),
+}
 
 #: All that a run for the page has to measure.
 NEEDED = (

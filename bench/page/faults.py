@@ -78,13 +78,6 @@ class Pauses:
                 worst: Outcome = "loss" if "loss" in outcomes else min(outcomes)
                 yield f"{client} ({ROLLING.lower()})", worst
 
-    def span(self, system: str, client: str, faults: Sequence[str]) -> str:
-        """Describe one client's pauses, as in "2.0 to 3.1 s"."""
-        pauses = sorted(map(_pause, self._of(system, faults, client)))
-        finite = [f"{each:.1f}" for each in pauses if each < inf]
-        seconds = f"{' to '.join(dict.fromkeys(finite[:1] + finite[-1:]))} s" * bool(finite)
-        return ", or ".join(filter(None, [seconds, "until the fault ended" * (inf in pauses)]))
-
     def text(self) -> str:
         def pauses(fault: str, client: str) -> str:
             both = map(_pause, self._both(fault, client))

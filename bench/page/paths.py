@@ -4,7 +4,16 @@ from __future__ import annotations
 
 from bench.page import blocks, cells
 from bench.page.comparisons import Comparison
-from bench.page.contents import HOT_PATHS, PAGE, PATHS_IN_README, README, REFERENCE, TABLES
+from bench.page.contents import (
+    HOT_PATHS,
+    PAGE,
+    PATHS_IN_README,
+    PATHS_ON_PAGE,
+    README,
+    REFERENCE,
+    TABLES,
+    suite_of,
+)
 from bench.page.markdown import paragraphs, table
 from bench.page.run import Run
 
@@ -13,22 +22,25 @@ QUIET_SHARE_MAX = 0.1
 
 
 def of_files(run: Run) -> dict[str, dict[str, str]]:
-    """Return the block of each file, by the name in its markers."""
+    """Return the blocks of each file, by the names in their markers."""
     rows, versions = blocks.rows_of(run, HOT_PATHS), run.machine["peers"]
-    head = *blocks.PEER_HEAD, "Our reference", "Beside the baseline"
-    lines = (
-        [*blocks.beside(row, row.best_peer, versions), _reference(row), _baseline(row)]
-        for row in rows
+    on_page = {HOT_PATHS.title: _origin(run)}
+    for title, suites in PATHS_ON_PAGE.items():
+        own = [row for row in rows if suite_of(row.case) in suites]
+        lines = (blocks.beside(row, row.best_peer, versions) for row in own)
+        on_page[title] = table(blocks.PEER_HEAD, lines)
+    others = ([row.title, _reference(row), _baseline(row)] for row in rows)
+    full = paragraphs(
+        blocks.tables(HOT_PATHS, rows, versions),
+        table(("Work", "Our reference", "Beside the baseline"), others),
+        _origin(run),
     )
-    texts = {
-        README: _of_readme(run, rows),
-        PAGE: paragraphs(table(head, lines), _origin(run)),
-        TABLES: paragraphs(blocks.tables(HOT_PATHS, rows, versions), _origin(run)),
+    files = {
+        README: {HOT_PATHS.title: _of_readme(run, rows)},
+        PAGE: on_page,
+        TABLES: {HOT_PATHS.title: full},
     }
-    return {
-        name: {HOT_PATHS.title: text if rows else blocks.NOT_MEASURED}
-        for name, text in texts.items()
-    }
+    return files if rows else {n: dict.fromkeys(it, blocks.NOT_MEASURED) for n, it in files.items()}
 
 
 def _share_of_others(run: Run) -> float:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import textwrap
 from collections.abc import Iterator
 from dataclasses import replace
 from statistics import median
 
-from bench.page import faults
+from bench.page import cells, faults
 from bench.page.blocks import (
     NOT_MEASURED,
     PEER_HEAD,
@@ -24,10 +23,12 @@ from bench.page.contents import (
     LATENCY_CASE,
     ONLY_IN_TABLES,
     PAUSES_SUITE,
+    PEERS_IN_README,
     RAFT_BROKER,
     RESERVATIONS,
     SECTIONS,
     TUNED_BROKER,
+    Contest,
     suite_of,
 )
 from bench.page.markdown import paragraphs, table
@@ -126,23 +127,24 @@ class Summary:
         return table(("Command", *(f"In `{dc}`" for dc in DCS)), rows)
 
     def of_readme(self) -> dict[str, str]:
-        said = []
+        lines = []
+        for peer, contests in PEERS_IN_README.items():
+            win, loss = (
+                self._contest(peer, each) if each else self._jobs_lost() for each in contests
+            )
+            lines.append([peer, win, loss])
+        return {"Peers": table(("Beside", "Our main win", "Our main loss"), lines)}
+
+    def _contest(self, peer: str, contest: Contest) -> str:
+        """The cell says what the run has found, also if that is not the expected outcome."""
+        for _, row in self._rows:
+            if (row.case, row.key) == (contest.case, contest.key):
+                other = _against(row, peer).best_peer
+                return f"{contest.work}: {cells.glance(row, other)}" if other else ""
+        return ""
+
+    def _jobs_lost(self) -> str:
         brokers = RAFT_BROKER, TUNED_BROKER
-        if set(brokers) <= self._jobs.counts.keys():
-            own, theirs = map(self._jobs.lost, brokers)
-            said.append(
-                f"When a datacenter failed, ringleader lost {own} acknowledged jobs, and Redis "
-                f"with `min-replicas-to-write 1` lost {theirs}."
-            )
-        spans = [
-            self._pauses.span(system, client, ("Killed", "Silent"))
-            for client in ("redis-py", "Celery")
-            for system in (faults.OURS, faults.PEER)
-        ]
-        if all(spans):
-            said.append(
-                "When their node died or fell silent, redis-py paused {} (with Redis "
-                "Sentinel: {}), and Celery {} ({}).".format(*spans)
-            )
-        text = textwrap.fill(" ".join(said), 100, break_on_hyphens=False)
-        return {"Figures": text}
+        if not set(brokers) <= self._jobs.counts.keys():
+            return ""
+        return "Jobs lost with a datacenter: {}, against {}".format(*map(self._jobs.lost, brokers))

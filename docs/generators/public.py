@@ -151,7 +151,8 @@ PAGES = (
                     Entry("ringleader.placement.plan_phases"),
                     Entry(
                         "ringleader.placement.Phase",
-                        "readers writers lookup_readers lookup_writers outgoing",
+                        "readers writers lookup_readers lookup_writers outgoing without "
+                        "left_behind",
                         constructor=False,
                     ),
                     Entry("ringleader.placement.Transfer", "select", constructor=False),
