@@ -37,8 +37,8 @@ LISTED = {
     "ringleader.locks.Cache": ["get", "children", "on_change", "close"],
     "ringleader.locks.Watch": ["close"],
 }
-#: Only `Cell.lock` makes this class, from the private session.
-PRIVATE = {"ringleader.locks.Held.__init__"}
+#: Only `Cell.lock` and `plan_phases` make these classes, from private objects.
+PRIVATE = {"ringleader.locks.Held.__init__", "ringleader.placement.Phase.__init__"}
 
 released = json.loads((Path(__file__).parents[1] / "vectors" / "released.json").read_text("utf-8"))
 later = [f"ringleader.{name}" for name in ("locks", "live")]
