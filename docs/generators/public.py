@@ -515,7 +515,7 @@ PAGES = (
                     Entry("ringleader.locks", "connect Contender Change Stat"),
                     Entry("ringleader.locks.Cell", ALL, inherited=True, constructor=False),
                     Entry("ringleader.locks.Held", ALL, inherited=True, constructor=False),
-                    Entry("ringleader.locks.Election", ALL),
+                    Entry("ringleader.locks.Election", ALL, inherited=True),
                     Entry(
                         "ringleader.locks.Cache", "get children on_change close", constructor=False
                     ),
@@ -537,7 +537,7 @@ PAGES = (
                     Entry("ringleader.locks.aio.connect"),
                     Entry("ringleader.locks.aio.Cell", ALL, inherited=True, constructor=False),
                     Entry("ringleader.locks.aio.Held", ALL, inherited=True, constructor=False),
-                    Entry("ringleader.locks.aio.Election", ALL),
+                    Entry("ringleader.locks.aio.Election", ALL, inherited=True),
                     Entry("ringleader.locks.aio.Cache", ALL, inherited=True, constructor=False),
                 ),
             ),
