@@ -31,11 +31,11 @@ def verified(keys: NDArray[np.uint64], c: float) -> None:
     assert (found != owners).sum() == fewest
 
 
-def in_order(keys: NDArray[np.uint64], c: float) -> Contestant | Absent:
+def in_order(peer: columns.ColumnPeer, keys: NDArray[np.uint64], c: float) -> Contestant | Absent:
     """The peer finds each key's point by a search, and then serves the keys in their order."""
     on = ring(NODES)
     owners, room = on.token_owners, np.array(capacities(on.nodes, len(keys), c))
-    search = columns.NUMBA.enter(on.tokens, np.arange(on.point_count, dtype=np.uint32), keys)
+    search = peer.enter(on.tokens, np.arange(on.point_count, dtype=np.uint32), keys)
     if isinstance(search, Absent):
         return search
     from bench.lookups.jitted import first_with_room
@@ -63,7 +63,7 @@ def test_assign_bounded(compare: Compare, c: float) -> None:
                 Contestant(
                     "our lookup without a bound", lambda: on.lookup(keys, out), KEYS, "floor"
                 ),
-                in_order(keys, c),
+                *(in_order(peer, keys, c) for peer in columns.NUMBA_BUCKETS[:2]),
             ],
             [AtMost(30)],
         )

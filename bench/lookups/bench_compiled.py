@@ -18,6 +18,7 @@ import numpy as np
 import pytest
 
 import ringleader
+from bench.lookups.columns import in_buckets
 from bench.support import peers
 from bench.support.cases import cpus, ring, scaled, verify_owners, words
 from bench.support.harness import Absent, Case, Compare, Contestant, Within
@@ -29,7 +30,7 @@ KEYS = scaled(200_000, 500)
 CALLERS = Path(__file__).with_name("callers")
 PACKAGE = Path(ringleader.__file__).parent
 IN_ARRAY = "the same key in an array, with `ring.lookup`"
-SEARCH = "a binary search in numba"
+SEARCH = "numba with buckets"
 ALONE = "one thread alone"
 #: The free-threaded Python that `.ci/platforms --threads` sets up, with a copy of the package.
 FREE_THREADED = ROOT / "build/platforms/3.14t/venv"
@@ -87,10 +88,10 @@ def search(keys: Any) -> Contestant | Absent:
     from bench.lookups.callers.in_numba import place_by_search
 
     on, out = ring(NODES), np.empty(len(keys), np.uint32)
-    tokens, owners = on.tokens, np.resize(on.token_owners, on.point_count + 1)
+    tables = in_buckets(on.tokens, on.token_owners, 2)
 
     def run() -> Any:
-        place_by_search(tokens, owners, keys, out)
+        place_by_search(*tables, keys, out)
         return out
 
     return Contestant(SEARCH, run, len(keys))
@@ -171,7 +172,13 @@ def test_second_thread(compare: Compare) -> None:
                     ours,
                     contestant(ALONE, "snapshot", 1, scaled(500_000, 500), "floor"),
                     contestant(shared, "ring", 2, scaled(50_000, 500), "ours"),
-                    contestant("uhashring", "uhashring", 2, scaled(5_000, 500), "peer"),
+                    contestant(
+                        "uhashring with CRC-32, a ring for each thread",
+                        "uhashring",
+                        2,
+                        scaled(5_000, 500),
+                        "peer",
+                    ),
                 ],
                 [Within(1.2, ALONE)],
             )

@@ -108,11 +108,12 @@ def test_acquire(compare: Compare, size: int, what: str) -> None:
     compare(case(title, "call", CALLS, 3, lambda: loop(down), lambda: loop(None)))
 
 
-def driver_without(on: HashRing, keys: list[str], down: Exclusion) -> Contestant | Absent:
+def driver_without(on: HashRing, keys: list[str], down: set[str]) -> list[Contestant | Absent]:
     """It drops the replicas that are down, as its own `TokenAwarePolicy` does."""
     if reason := peers.missing("cassandra-driver"):
-        return Absent(Driver.NAME, reason)
-    get, coded = Driver(on, POLICY).get, [key.encode() for key in keys]
+        return [Absent(Driver.NAME, reason)]
+    driver, coded = Driver(on, POLICY), [key.encode() for key in keys]
+    get = driver.get
 
     def loop() -> Any:
         for key in coded:
@@ -120,7 +121,7 @@ def driver_without(on: HashRing, keys: list[str], down: Exclusion) -> Contestant
         return answer
 
     assert len(loop()) == 4
-    return Contestant(Driver.NAME, loop, len(keys))
+    return [Contestant(Driver.NAME, loop, len(keys)), driver.in_own_table(coded, down)]
 
 
 @pytest.mark.headline("100")
@@ -135,8 +136,8 @@ def test_datacenter(compare: Compare, size: int) -> None:
 
     assert loop() == by_definition(on, keys[-1], down)
     title = f"Find the replicas of one key while a datacenter is down, {len(on):,} nodes"
-    peer = driver_without(on, keys, down)
-    compare(case(title, "call", CALLS, 2, loop, healthy_loop(on, keys), peer))
+    rivals = driver_without(on, keys, {node.name for node in on.nodes if node.dc == "ap"})
+    compare(case(title, "call", CALLS, 2, loop, healthy_loop(on, keys), *rivals))
 
 
 @pytest.mark.headline("100")

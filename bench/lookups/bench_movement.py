@@ -44,11 +44,28 @@ def merged(old: HashRing, new: HashRing) -> tuple[NDArray[Any], ...]:
     return ends[moved - 1], ends[moved], owners[0][moved], owners[1][moved]
 
 
+def searched(old: HashRing, new: HashRing) -> tuple[NDArray[Any], ...]:
+    """Another way: look each ring's tokens up in the other. The ranges come in two sorted runs."""
+    numbers = {name: at for at, name in enumerate(dict.fromkeys((*old.names, *new.names)))}
+    tokens = old.tokens, new.tokens
+    owners = [np.array([numbers[name] for name in on.names])[on.token_owners] for on in (old, new)]
+    in_old = tokens[0].searchsorted(tokens[1])
+    only_old = np.ones(len(tokens[0]), bool)
+    only_old[in_old[tokens[0].take(in_old, mode="wrap") == tokens[1]]] = False
+    of_new = np.flatnonzero(owners[0].take(in_old, mode="wrap") != owners[1])
+    ends = np.concatenate([tokens[1][of_new], tokens[0][only_old]])
+    at = [each.searchsorted(ends) for each in tokens]
+    lengths = np.minimum(ends - tokens[0][at[0] - 1], ends - tokens[1][at[1] - 1])
+    before, after = (
+        each.take(places, mode="wrap") for each, places in zip(owners, at, strict=True)
+    )
+    return tuple(each[before != after] for each in (ends - lengths, ends, before, after))
+
+
 def test_diff(compare: Compare) -> None:
     old, new = rings()
-    starts, ends, _, _ = merged(old, new)
-    movement = old.diff(new)
-    assert int((ends - starts).sum(dtype=np.uint64)) == movement.length
+    for starts, ends, _, _ in (merged(old, new), searched(old, new)):
+        assert int((ends - starts).sum(dtype=np.uint64)) == old.diff(new).length
     compare(
         Case(
             f"Find the ranges that move when {JOINING} nodes join {NODES:,}",
@@ -67,6 +84,7 @@ def test_diff(compare: Compare) -> None:
                     1,
                     answers=lambda: [merged(old, new)[1].tolist()],
                 ),
+                Contestant("NumPy with `searchsorted`", lambda: searched(old, new), 1),
             ],
             [AtMost(5e6)],
         )

@@ -101,10 +101,11 @@ def ours(name: str, on: Any, keys: np.ndarray, level: str) -> Contestant | Absen
     return Contestant(name, lambda: on.lookup(keys, out), len(keys), "ours", turn=turn)
 
 
-def in_numba(on: Rendezvous, keys: np.ndarray) -> Contestant | Absent:
+def in_numba(on: Rendezvous, keys: np.ndarray, by_weight: bool = False) -> Contestant | Absent:
     """It has another hash and other salts, so its answers are checked by the definition."""
+    name = NUMBA + ", for few distinct weights" * by_weight
     if reason := peers.missing("numba"):
-        return Absent(NUMBA, reason)
+        return Absent(name, reason)
     from bench.lookups import jitted
 
     weights = np.array([node.weight for node in on.nodes])
@@ -115,6 +116,8 @@ def in_numba(on: Rendezvous, keys: np.ndarray) -> Contestant | Absent:
     def run() -> np.ndarray:
         if is_even:
             jitted.rendezvous(keys, salts, out)
+        elif by_weight:
+            jitted.rendezvous_by_weight(keys, salts, weights, out)
         else:
             jitted.weighted_rendezvous(keys, salts, weights, out)
         return out
@@ -122,7 +125,7 @@ def in_numba(on: Rendezvous, keys: np.ndarray) -> Contestant | Absent:
     mixed = (splitmix_column(keys[:200])[:, np.newaxis] ^ salts) * MULTIPLIER_1
     draws = (mixed ^ mixed >> 32) * MULTIPLIER_2
     assert np.array_equal(run()[:200], (-np.log1p(draws / -(2.0**64)) / weights).argmin(axis=1))
-    return Contestant(NUMBA, run, len(keys))
+    return Contestant(name, run, len(keys))
 
 
 @pytest.mark.parametrize("which", COLUMNS)
@@ -140,6 +143,7 @@ def test_column(compare: Compare, which: str) -> None:
                 ours("ringleader, with AVX2", on, keys, "avx2"),
                 ours(PLAIN, on, fewer, "scalar"),
                 *([in_numba(on, fewer)] if is_flat else []),
+                *([in_numba(on, fewer, True)] if which == "rendezvous-weighted" else []),
                 *yardstick.floors(keys),
             ],
             goals,

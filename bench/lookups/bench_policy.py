@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from bisect import bisect_left
+from collections.abc import Callable, Container
 from typing import Any
 
 import numpy as np
@@ -55,6 +56,25 @@ class Driver:
     def get(self, key: bytes, keyspace: str = "bench") -> list[Any]:
         found: list[Any] = self.map.get_replicas(keyspace, self.token_of(key))
         return found
+
+    def in_own_table(self, keys: list[bytes], down: Container[str] = ()) -> Contestant:
+        """Its hash and its replicas, without its classes, which compare tokens in Python.
+
+        The table has no nodes that are down, so it must be made again for each failure.
+        """
+        from cassandra.cmurmur3 import murmur3
+
+        replicas, tokens = self.build(), [token.value for token in self.tokens]
+        table = [[it.name for it in replicas[each] if it.name not in down] for each in self.tokens]
+        table.append(table[0])
+
+        def run() -> list[str]:
+            for key in keys:
+                answer = table[bisect_left(tokens, murmur3(key))]
+            return answer
+
+        assert run() == [host.name for host in self.get(keys[-1]) if host.name not in down]
+        return Contestant(f"bisect with a table from {self.NAME}", run, len(keys))
 
 
 def driver(on: HashRing) -> Driver | Absent:
@@ -124,6 +144,7 @@ def test_get_nodes(compare: Compare) -> None:
                     CALLS,
                     answers=lambda: [[host.name for host in rival.get(key)] for key in coded],
                 ),
+                *([] if isinstance(rival, Absent) else [rival.in_own_table(coded)]),
             ],
             [AtMost(400)],
         )

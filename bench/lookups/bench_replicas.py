@@ -85,9 +85,9 @@ def precomputed(keys: NDArray[np.uint64]) -> list[Contestant | Absent]:
             return np.take(rows, search.run(), axis=0, out=out, mode="clip")
 
         assert run()[:SAMPLE_KEYS].tolist() == [walked(tokens, owners, each) for each in hashes]
-        return Contestant(f"{peer.name} with a table of replicas", run, len(keys))
+        return Contestant(f"{peer.name}, and a table of replicas", run, len(keys))
 
-    return [entry(columns.NUMPY), entry(columns.NUMBA)]
+    return [entry(peer) for peer in (columns.NUMPY, *columns.NUMBA_BUCKETS[:2])]
 
 
 def test_get_nodes(compare: Compare) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -75,8 +76,15 @@ def test_lookup_names(compare: Compare, kind: str, count: int) -> None:
             found = [on[key] for key in keys]
         return found
 
-    title = f"`{type(on).__name__}.lookup_names`"
-    compare(beside_loop(title, count, on.lookup_names, lap, list))
+    def with_map() -> list[str]:
+        for keys in asked:
+            found = list(map(on.get_node, keys))
+        return found
+
+    asked = requests(count)
+    case = beside_loop(f"`{type(on).__name__}.lookup_names`", count, on.lookup_names, lap, list)
+    mapped = Contestant("`map` of `get_node`", with_map, len(asked))
+    compare(replace(case, contestants=[*case.contestants, mapped]))
 
 
 @pytest.mark.parametrize("count", COUNTS)

@@ -92,11 +92,13 @@ def jump_package(name: str, values: list[int]) -> Contestant | Absent:
     return Contestant(name, run, len(values))
 
 
-def jump_in_numba(keys: NDArray[np.uint64]) -> Contestant | Absent:
+def jump_in_numba(keys: NDArray[np.uint64], is_vectorised: bool) -> Contestant | Absent:
+    name = "numba" + ", vectorised" * is_vectorised
     if reason := peers.missing("numba"):
-        return Absent("numba", reason)
-    from bench.lookups.jitted import jump
+        return Absent(name, reason)
+    from bench.lookups import jitted
 
+    jump = jitted.jump_together if is_vectorised else jitted.jump
     out = np.empty(len(keys), np.uint32)
 
     def run() -> NDArray[np.uint32]:
@@ -104,7 +106,7 @@ def jump_in_numba(keys: NDArray[np.uint64]) -> Contestant | Absent:
         return out
 
     assert np.array_equal(run(), JumpHash(NODES).buckets(splitmix_column(keys)))
-    return Contestant("numba", run, len(keys))
+    return Contestant(name, run, len(keys))
 
 
 def test_jump(compare: Compare) -> None:
@@ -124,7 +126,8 @@ def test_jump(compare: Compare) -> None:
             [
                 *ours(jump, keys, owners),
                 *yardstick.floors(keys),
-                jump_in_numba(keys[: KEYS // 4]),
+                jump_in_numba(keys[: KEYS // 4], False),
+                jump_in_numba(keys[: KEYS // 4], True),
                 jump_package(f"{JUMP_PACKAGE}, {FOR_EACH_KEY}", keys[:SCALAR_KEYS].tolist()),
             ],
             [AtMost(12)],

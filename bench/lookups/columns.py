@@ -101,20 +101,31 @@ def _numba_words(tokens: Tokens, owners: Owners, keys: NDArray[np.uint64]) -> Wo
     return Work(run, lambda: splitmix_column(keys))
 
 
-def _numba_buckets(more_bits: int) -> Callable[[Tokens, Owners, Any], Work]:
-    """Return the peer whose table has at least 2**more_bits buckets for each point."""
+def in_buckets(tokens: Tokens, owners: Owners, more_bits: int) -> tuple[Any, Any, Any, np.uint64]:
+    """Return what a search in buckets takes, with at least 2**more_bits of them for each point."""
+    bits = len(tokens).bit_length() + more_bits
+    shift = np.uint64(64 - bits)
+    starts = tokens.searchsorted(np.arange(1 << bits, dtype=np.uint64) << shift)
+    return np.append(tokens, np.uint64(2**64 - 1)), wrapped(owners), starts.astype(np.uint32), shift
+
+
+def _numba_buckets(
+    more_bits: int, is_paired: bool = False
+) -> Callable[[Tokens, Owners, Any], Work]:
+    """If it `is_paired`, each owner lies beside its token, which saves a miss of the cache."""
 
     def prepare(tokens: Tokens, owners: Owners, keys: NDArray[np.uint64]) -> Work:
         from bench.lookups.jitted import lookup_in_buckets
 
-        bits = len(tokens).bit_length() + more_bits
-        shift = np.uint64(64 - bits)
-        starts = tokens.searchsorted(np.arange(1 << bits, dtype=np.uint64) << shift)
-        tables = np.append(tokens, np.uint64(2**64 - 1)), wrapped(owners), starts.astype(np.uint32)
+        tables = in_buckets(tokens, owners, more_bits)
+        if is_paired:
+            points = np.empty(len(tokens) + 1, "u8,u4")
+            points["f0"], points["f1"] = tables[:2]
+            tables = points["f0"], points["f1"], *tables[2:]
         out = np.empty(len(keys), np.uint32)
 
         def run() -> NDArray[np.uint32]:
-            lookup_in_buckets(keys, *tables, shift, out)
+            lookup_in_buckets(keys, *tables, out)
             return out
 
         return Work(run, lambda: splitmix_column(keys))
@@ -126,13 +137,13 @@ def _searched_by_numba(hasher: Hasher) -> Callable[[Tokens, Owners, Any], Work]:
     """Return the peer that hashes with `hasher`, and has the fastest search of all peers."""
 
     def prepare(tokens: Tokens, owners: Owners, keys: Any) -> Work:
-        from bench.lookups.jitted import search
+        from bench.lookups.jitted import lookup_in_buckets
 
-        hashes, table = hasher(keys), wrapped(owners)
+        hashes, tables = hasher(keys), in_buckets(tokens, owners, 2)
         out = np.empty(len(keys), np.uint32)
 
         def run() -> NDArray[np.uint32]:
-            search(hashes(), tokens, table, out)
+            lookup_in_buckets(hashes(), *tables, out, True)
             return out
 
         return Work(run, hashes)
@@ -262,6 +273,7 @@ NUMBA = ColumnPeer("numba", ("numba",), _numba_words)
 NUMBA_BUCKETS = (
     ColumnPeer("numba with buckets, 1 to 2 for each point", ("numba",), _numba_buckets(0)),
     ColumnPeer("numba with buckets, 4 to 8 for each point", ("numba",), _numba_buckets(2)),
+    ColumnPeer("numba with buckets, and owners beside tokens", ("numba",), _numba_buckets(1, True)),
 )
 NUMBA_S16 = ColumnPeer("numba", ("numba",), _searched_by_numba(_fixed_width_hashes))
 POLARS = ColumnPeer("Polars", ("polars",), _polars)

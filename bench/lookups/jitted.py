@@ -17,6 +17,7 @@ TOGETHER = 16
 #: So many keys are hashed before they are searched.
 PIECE = 1024
 BUCKET_PIECE = 256
+JUMP_PIECE = 64
 
 jit = numba.njit(nogil=True, error_model="numpy")
 
@@ -67,17 +68,20 @@ def lookup(keys: Any, tokens: Any, table: Any, out: Any) -> None:
 
 @jit
 def lookup_in_buckets(
-    keys: Any, tokens: Any, table: Any, starts: Any, shift: Any, out: Any
+    keys: Any, tokens: Any, table: Any, starts: Any, shift: Any, out: Any, are_hashes: bool = False
 ) -> None:
-    """Hash the keys, and find their owners from the first point of each hash's bucket.
+    """Find the keys' owners from the first point of each hash's bucket.
 
     `tokens` ends with the largest integer. Each step has its own loop, so that its loads overlap.
     """
     hashes, points = np.empty(BUCKET_PIECE, np.uint64), np.empty(BUCKET_PIECE, np.uint64)
     for base in range(0, len(keys), BUCKET_PIECE):
         some, found = keys[base : base + BUCKET_PIECE], out[base : base + BUCKET_PIECE]
-        for at in range(len(some)):
-            hashes[at] = splitmix(some[at])
+        if are_hashes:
+            hashes[: len(some)] = some
+        else:
+            for at in range(len(some)):
+                hashes[at] = splitmix(some[at])
         for at in range(len(some)):
             points[at] = starts[hashes[at] >> shift]
         for at in range(len(some)):
@@ -99,6 +103,30 @@ def jump(keys: Any, buckets: int, out: Any) -> None:
             state = state * np.uint64(2862933555777941757) + np.uint64(1)
             following = int((bucket + 1) * (2.0**31 / (np.int64(state >> np.uint64(33)) + 1)))
         out[at] = bucket
+
+
+@jit
+def jump_together(keys: Any, buckets: int, out: Any) -> None:
+    """The same, with one step for many keys at a time. That loop is vectorised."""
+    states = np.empty(JUMP_PIECE, np.uint64)
+    found, following = np.empty(JUMP_PIECE, np.float64), np.empty(JUMP_PIECE, np.float64)
+    for base in range(0, len(keys), JUMP_PIECE):
+        some = keys[base : base + JUMP_PIECE]
+        for at in range(len(some)):
+            states[at], following[at] = splitmix(some[at]), 0.0
+        left = len(some)
+        while left:
+            left = 0
+            for at in range(len(some)):
+                bucket = following[at]
+                state = states[at] = states[at] * np.uint64(2862933555777941757) + np.uint64(1)
+                ahead = (bucket + 1) * (2.0**31 / (np.int32(state >> np.uint64(33)) + 1.0))
+                is_on = bucket < buckets
+                found[at] = bucket if is_on else found[at]
+                following[at] = np.floor(ahead) if is_on else bucket
+                left += is_on & (ahead < buckets)
+        for at in range(len(some)):
+            out[base + at] = np.uint32(found[at])
 
 
 @jit
@@ -146,6 +174,21 @@ def weighted_rendezvous(keys: Any, salts: Any, weights: Any, out: Any) -> None:
                 time = -np.log(1 - fraction) / weights[node]
                 if time < earliest:
                     earliest, out[at] = time, node
+
+
+@jit
+def rendezvous_by_weight(keys: Any, salts: Any, weights: Any, out: Any) -> None:
+    """The same for few distinct weights: only the least draw of each weight needs a logarithm."""
+    earliest, winners = np.full(len(keys), np.inf), np.empty(len(keys), np.uint32)
+    for weight in np.unique(weights):
+        nodes = np.flatnonzero(weights == weight)
+        rendezvous(keys, salts[nodes], winners)
+        for at in range(len(keys)):
+            node = nodes[winners[at]]
+            drawn = draw(splitmix(keys[at]), salts[node])
+            time = -np.log(1 - np.int64(drawn >> np.uint64(11)) * 2.0**-53) / weight
+            out[at] = node if time < earliest[at] else out[at]
+            earliest[at] = min(time, earliest[at])
 
 
 @jit

@@ -80,7 +80,8 @@ LIBRARIES = {
     "numba": Library(
         "It compiles loops that were written for these benchmarks, before the time is taken. "
         "They hash integers with SplitMix64, and run 16 binary searches together on one core. "
-        "With buckets, they search from a table of each bucket's first point instead.",
+        "With buckets, and behind another library's hash, they search from a table of each "
+        "bucket's first point instead.",
         "numba",
     ),
     "NumPy": Library(

@@ -17,13 +17,12 @@ def place(snapshot: Any, keys: Any, out: Any) -> None:
 
 
 @jit
-def place_by_search(tokens: Any, owners: Any, keys: Any, out: Any) -> None:
-    """The peer: a binary search without branches. `owners` repeats its first item at its end."""
-    one = np.uint64(1)
+def place_by_search(tokens: Any, owners: Any, starts: Any, shift: Any, keys: Any, out: Any) -> None:
+    """The peer: it searches from the first point of the hash's bucket."""
     for at in range(len(keys)):
-        hashed, low, length = splitmix(keys[at]), np.uint64(0), np.uint64(len(tokens))
-        while length > one:
-            half = length >> one
-            low += half * np.uint64(tokens[low + half - one] < hashed)
-            length -= half
-        out[at] = owners[low + np.uint64(tokens[low] < hashed)]
+        hashed = splitmix(keys[at])
+        point = np.uint64(starts[hashed >> shift])
+        point += np.uint64(tokens[point] < hashed)
+        while tokens[point] < hashed:
+            point += np.uint64(1)
+        out[at] = owners[point]

@@ -21,6 +21,10 @@ from ringleader import HashRing
 KEYS = 500
 
 
+def crc32(key: str) -> int:
+    return zlib.crc32(key.encode())
+
+
 def lap(mapping: Any, lookups: int, barrier: threading.Barrier) -> tuple[float, float, int]:
     keys = [f"user:{number}" for number in range(KEYS)]  # each thread has keys of its own
     answers = zlib.crc32(" ".join([mapping[key] for key in keys]).encode())
@@ -35,14 +39,15 @@ def lap(mapping: Any, lookups: int, barrier: threading.Barrier) -> tuple[float, 
 def main(nodes: int) -> None:
     shared = HashRing([f"node-{number}" for number in range(nodes)])
     snapshot = shared.snapshot()
-    mappings: dict[str, Any] = {"snapshot": snapshot, "ring": shared}
+    mappings: dict[str, Any] = {"snapshot": [snapshot] * 2, "ring": [shared] * 2}
     if importlib.util.find_spec("uhashring"):
         import uhashring
 
         class ByName(uhashring.HashRing):
             __getitem__ = uhashring.HashRing.get_node
 
-        mappings["uhashring"] = ByName(list(shared.names))
+        # Threads that shared its ring would contend for the reference counts of its points.
+        mappings["uhashring"] = [ByName(list(shared.names), hash_fn=crc32) for _ in range(2)]
     if getattr(sys, "_is_gil_enabled", lambda: True)():
         sys.exit("its GIL is enabled")
     print(*mappings, flush=True)
@@ -51,7 +56,8 @@ def main(nodes: int) -> None:
             name, threads, lookups = line.split()
             barrier = threading.Barrier(int(threads))
             pools = (first, second)[: int(threads)]
-            running = [pool.submit(lap, mappings[name], int(lookups), barrier) for pool in pools]
+            own = zip(pools, mappings[name], strict=False)
+            running = [pool.submit(lap, mapping, int(lookups), barrier) for pool, mapping in own]
             starts, ends, answers = zip(*(each.result() for each in running), strict=True)
             assert len(set(answers)) == 1, "the threads disagree"
             print(max(ends) - min(starts), answers[0], flush=True)
