@@ -202,7 +202,8 @@ cdef class Placer:
         self._placer, self._hasher = placer, placer.hasher
         self.live_count = <Py_ssize_t>placer.live_count
         self._name_cache.names = <PyObject *>self.names
-        self._name_cache.count = <uint32_t>placer.node_count
+        # The state may end before the last nodes, if they own no keys.
+        self._name_cache.count = <uint32_t>len(self.names)
         self.is_ring = placer.ring != NULL
         ring = placer.ring if placer.inner == NULL else placer.inner.ring
         if ring != NULL:

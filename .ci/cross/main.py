@@ -33,11 +33,15 @@ WRITTEN = HOME / "written"
 TIMEOUT_S, TESTS_TIMEOUT_S = 1800, 2 * 3600
 
 EVERYWHERE = ["tests/platforms/test_everywhere.py"]
+#: The tests of all locators. The sanitizer ends the process, so pytest must not hold its output.
+LOCATORS = [f"tests/placement/test_{it}.py" for it in ("random_lookups", "exclusion", "locators")]
+LOCATORS += ["tests/platforms/test_threads.py", "--capture=sys"]
 #: What the soak runs, with the compiled Python modules run from their source.
 QUICK = {
     "arm": [],  # its owners are compared, and they come from NEON
     "windows": EVERYWHERE,
     "3.14t": [*EVERYWHERE, "tests/platforms/test_threads.py"],
+    "3.14t-asan": LOCATORS,
 }
 PORTABLE = ["tests/platforms", "tests/native", "tests/placement", "tests/test_keys.py"]
 PORTABLE += ["tests/consensus", "tests/storage", "tests/locks", "tests/sim/test_transcripts.py"]
@@ -49,7 +53,8 @@ EMULATED = ["tests/native", "--ignore=tests/native/test_c_harness.py", *EVERYWHE
 EMULATED += ["tests/storage/test_directory.py", "tests/storage/test_shared.py"]
 EMULATED += ["-m", "not soak"]
 EMULATED += ["-k", "not reference] and not reference- and not test_resident_memory"]
-FULL = dict.fromkeys(TARGETS, (*PORTABLE, "-m", "daily")) | {"arm": tuple(EMULATED)}
+FULL = dict.fromkeys(TARGETS, (*PORTABLE, "-m", "daily"))
+FULL |= {"arm": tuple(EMULATED), "3.14t-asan": tuple(LOCATORS)}
 
 
 def python(target: Target | None, *words: object, timeout_s: int = TIMEOUT_S, **env: str) -> str:
@@ -72,7 +77,7 @@ def python(target: Target | None, *words: object, timeout_s: int = TIMEOUT_S, **
 
 def build(target: Target, *, with_cores: bool) -> str:
     target.install()
-    objects = target.folder / "objects"
+    objects, with_cores = target.folder / "objects", with_cores and not target.is_kernels_only
     count = package(
         target.toolchain(), objects, target.site, with_cores=with_cores, level=target.level
     )
@@ -153,7 +158,8 @@ def check(targets: list[Target], is_quick: bool, tests: list[str] | None) -> boo
         steps = [(it.name if it else "here", partial(step, it)) for it in (*running, None)]
         has_passed &= run_all([*others, *steps], JOBS)
     if not is_quick:  # one at a time, because a busy machine causes elections
-        checks = [(f"{it.name}, with nodes", partial(test_nodes, it)) for it in targets]
+        whole = [it for it in targets if not it.is_kernels_only]
+        checks = [(f"{it.name}, with nodes", partial(test_nodes, it)) for it in whole]
         has_passed &= run_all(checks, 1)
     return has_passed
 

@@ -95,6 +95,8 @@ class Target:
     implied: tuple[str, ...] = ()
     #: Whether this machine can run its modules, and whether the platform can run nodes.
     runs = runs_nodes = True
+    #: Whether it tests only the kernels, so that it compiles no cores and starts no nodes.
+    is_kernels_only = False
     #: How its kernels' generated C is optimized. A release has -O1.
     level = "-O0"
 
@@ -173,6 +175,31 @@ class FreeThreaded(Target):
     #: Its speed is measured.
     level = "-O1"
     conda = ("linux-64", "python=3.14.7=*_cp314t")
+
+
+class Sanitized(FreeThreaded):
+    """The kernels on free-threaded Python, under AddressSanitizer. Some of their memory exists only
+    without the GIL, so .ci/sanitize does not see it."""
+
+    name = "3.14t-asan"
+    level = "-O0"
+    is_kernels_only = True
+
+    def toolchain(self) -> Toolchain:
+        cc = ["gcc", "-fPIC", "-fsanitize=address", "-fno-omit-frame-pointer"]
+        # This Python refuses PYTHONMALLOC=malloc, and the sanitizer cannot see into its allocator.
+        cc += [f"-DPyMem_{it}=PyMem_Raw{it}" for it in ("Malloc", "Calloc", "Realloc", "Free")]
+        return Toolchain(cc, ["ar"], self.headers(), ["-lm"])
+
+    def environment(self) -> dict[str, str]:
+        library = subprocess.check_output(["gcc", "-print-file-name=libasan.so"], encoding="utf-8")
+        options = "detect_leaks=0:malloc_context_size=0:quarantine_size_mb=16"  # as .ci/sanitize
+        return {
+            "LD_PRELOAD": library.strip(),
+            "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", options),
+            "RINGLEADER_SANITIZED": "1",
+            "RINGLEADER_PURE": "cores",
+        }
 
 
 class Arm(Target):
@@ -356,4 +383,6 @@ class MacOS(Target):
         }
 
 
-TARGETS = {each.name: each() for each in (Arm, Musl, Windows, MacOS, Python314, FreeThreaded)}
+TARGETS = {
+    each.name: each() for each in (Arm, Musl, Windows, MacOS, Python314, FreeThreaded, Sanitized)
+}
