@@ -58,8 +58,9 @@ RL_INLINE int short_ring_row(const rl_skipping *state, size_t point, size_t want
     const uint32_t *ids = view->ring->owners + point;
     uint32_t left[POINTS];
     size_t count = 0, repeats = 0;
+    const uint32_t *ranks = view->ids_are_positions ? NULL : view->ranks;
     for (size_t at = 0; at < POINTS; at++) {
-        const uint32_t position = left[count] = view->ranks[ids[at]];
+        const uint32_t position = left[count] = ranks == NULL ? ids[at] : ranks[ids[at]];
         count += is_excluded(state, position) ^ 1;
     }
     if (count < wanted) return 0;
@@ -74,6 +75,7 @@ static void ring_row(const rl_skipping *state, uint64_t hash, size_t wanted, uin
                      uint64_t *seen) {
     const rl_ring_view *view = state->placer.inner->ring;
     const rl_ring *ring = view->ring;
+    rl_prefetch(ring->owners + ring->starts[hash >> (64 - ring->start_bits)]);
     size_t point = rl_ring_find(ring, hash);
     if (wanted == 2 && short_ring_row(state, point, 2, row)) return;
     if (wanted == 3 && short_ring_row(state, point, 3, row)) return;

@@ -50,6 +50,7 @@ static int rl_surely_lacks(PyObject *exclude, PyObject *name) {
 typedef struct rl_few_names {
     Py_ssize_t count;
     PyObject *names[RL_FEW_NAMES_MAX]; /* strong references */
+    Py_hash_t hashes[RL_FEW_NAMES_MAX];
 } rl_few_names;
 
 static inline void rl_few_names_free(rl_few_names *few) {
@@ -60,6 +61,7 @@ static inline void rl_few_names_free(rl_few_names *few) {
  * RL_FEW_NAMES_MAX plain str. Otherwise it returns 0, or -1 on an error, and `few` is empty. */
 static inline int rl_few_names_of(rl_few_names *few, PyObject *exclude, Py_ssize_t count_max) {
     few->count = 0;
+    if (PyFrozenSet_CheckExact(exclude) && PySet_GET_SIZE(exclude) > count_max) return 0;
     if (!rl_is_built_in(exclude) || PyObject_Size(exclude) > count_max) return 0;
     const int is_keys = !RL_FREE_THREADED && rl_is_dict_or_keys(exclude);
     PyObject *source = is_keys            ? PyObject_GetIter(exclude)
@@ -80,6 +82,7 @@ static inline int rl_few_names_of(rl_few_names *few, PyObject *exclude, Py_ssize
         }
         if (item != NULL) few->names[few->count++] = item;
         fits = item != NULL && PyUnicode_CheckExact(item);
+        if (fits) few->hashes[few->count - 1] = PyUnicode_Type.tp_hash(item);
     }
     Py_DECREF(source);
     if (fits) return 1;
@@ -89,13 +92,40 @@ static inline int rl_few_names_of(rl_few_names *few, PyObject *exclude, Py_ssize
 
 /* Whether the str `name` is one of them. */
 static inline int rl_few_names_have(const rl_few_names *few, PyObject *name) {
+    const Py_hash_t hash = PyUnicode_Type.tp_hash(name);
     for (Py_ssize_t at = 0; at < few->count; at++) {
         PyObject *other = few->names[at];
-        if (other == name) return 1;
-        if (PyUnicode_Type.tp_hash(other) == PyUnicode_Type.tp_hash(name) &&
-            PyUnicode_Compare(other, name) == 0)
+        if (few->hashes[at] == hash && (other == name || PyUnicode_Compare(other, name) == 0))
             return 1;
     }
+    return 0;
+}
+
+/* A retry's set changes from call to call, and searching its names costs less than making a table.
+ * The frozen set of a failed zone comes again and again, and a table that skips its nodes is found
+ * without reading any name. So many calls in a row tell the two apart. They take about as long as
+ * making that table. */
+#define RL_STREAK_CALLS 256
+
+/* The last frozen set of a few names, and how often it has come in a row. Threads may race for it,
+ * because it only chooses between two ways to the same answer. */
+typedef struct rl_streak {
+    uintptr_t address; /* the next retry's set may have the same one, but hardly the same hash */
+    Py_hash_t hash;
+    uint32_t calls;
+} rl_streak;
+
+/* Count a call. Returns whether `exclude` is a frozen set of a few names that keeps coming, or -1
+ * on an error. One name is found as fast without a table. */
+static inline int rl_keeps_coming(rl_streak *streak, PyObject *exclude) {
+    if (!PyFrozenSet_CheckExact(exclude)) return 0;
+    if (PySet_GET_SIZE(exclude) < 2 || PySet_GET_SIZE(exclude) > RL_FEW_NAMES_MAX) return 0;
+    const Py_hash_t hash = PyObject_Hash(exclude);
+    if (hash == -1) return -1;
+    if ((uintptr_t)exclude != streak->address || hash != streak->hash)
+        *streak = (rl_streak){(uintptr_t)exclude, hash, 0};
+    if (streak->calls >= RL_STREAK_CALLS) return 1;
+    streak->calls++;
     return 0;
 }
 
@@ -155,6 +185,20 @@ static inline PyObject *rl_prepared_table(PyObject *cell, PyObject *exclude, PyO
             table = PyTuple_GET_ITEM(pair, 1) == Py_None ? own : PyTuple_GET_ITEM(pair, 1);
     }
     table = fits < 0 ? NULL : Py_NewRef(table);
+    Py_DECREF(pairs);
+    return table;
+}
+
+/* The same, if the cell has this very set. */
+static inline PyObject *rl_table_of_same(PyObject *cell, PyObject *exclude, PyObject *own) {
+    PyObject *pairs = rl_cell_take(cell), *table = Py_None;
+    if (pairs == NULL) return NULL;
+    for (Py_ssize_t at = 0; table == Py_None && at < PyTuple_GET_SIZE(pairs); at++) {
+        PyObject *pair = PyTuple_GET_ITEM(pairs, at);
+        if (PyTuple_GET_ITEM(pair, 0) == exclude)
+            table = PyTuple_GET_ITEM(pair, 1) == Py_None ? own : PyTuple_GET_ITEM(pair, 1);
+    }
+    Py_INCREF(table);
     Py_DECREF(pairs);
     return table;
 }

@@ -17,7 +17,8 @@ from csrc.blocks cimport rl_key_block, rl_key_block_prepare, rl_visit_blocks
 from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_decimal, rl_table_calls
 from csrc.excluding cimport (
     RL_FEW_NAMES_MAX, RL_HANDOFFS, RL_NAMES, rl_few_names, rl_few_names_free, rl_few_names_have,
-    rl_few_names_of, rl_policy_method, rl_prepared_table, rl_surely_lacks,
+    rl_few_names_of, rl_keeps_coming, rl_policy_method, rl_prepared_table, rl_streak,
+    rl_surely_lacks, rl_table_of_same,
 )
 from csrc.hash cimport rl_hash_bytes, rl_hasher, rl_span
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch
@@ -149,6 +150,7 @@ cdef class Placer:
     cdef const uint64_t *_skipped  # NULL, or the bits of the ring's excluded positions
     cdef rl_name_cache _name_cache
     cdef rl_cell_cache _cells
+    cdef rl_streak _streak
     cdef readonly bint is_ring
     cdef readonly bint is_numbered
     cdef readonly Py_ssize_t live_count
@@ -428,7 +430,9 @@ cdef class Placer:
         """`walk_names` on a table that skips nodes of a ring."""
         cdef uint32_t found[RL_WALK_LINEAR]
         cdef uint64_t seen[FEW_SEEN_WORDS]
-        cdef size_t wanted = <size_t>self._check_wanted(n), at
+        cdef size_t wanted = <size_t>PyNumber_AsSsize_t(n, NULL) if type(n) is int else 0, at
+        if not 1 <= wanted <= <size_t>self.live_count:
+            wanted = <size_t>self._check_wanted(n)
         cdef size_t seen_words = rl_placer_seen_words(self._placer)
         if wanted > RL_WALK_LINEAR or seen_words > FEW_SEEN_WORDS:
             return self._walk(key, n, True)
@@ -451,7 +455,8 @@ cdef class Placer:
         Returns None if `exclude` is anything else, or if too few nodes might be left.
         """
         cdef uint32_t found[RL_WALK_LINEAR]
-        cdef Py_ssize_t width = wanted, kept, at
+        cdef uint32_t met[RL_WALK_LINEAR]
+        cdef Py_ssize_t width = wanted, checked = 0, kept = 0
         cdef rl_few_names few
         cdef uint64_t value
         if not (self.is_ring and self.may_skip and 1 <= wanted <= RL_WALK_LINEAR):
@@ -461,11 +466,11 @@ cdef class Placer:
         try:
             value = _hash(&self._hasher, key)
             while width <= RL_WALK_LINEAR:
-                self._walk_ring(value, <size_t>width, found)
-                kept = 0
-                for at in range(width):
-                    found[kept] = found[at]
-                    kept += not rl_few_names_have(&few, self._name(found[at]))
+                self._walk_ring(value, <size_t>width, met)
+                while checked < width:
+                    found[kept] = met[checked]
+                    kept += not rl_few_names_have(&few, self._name(met[checked]))
+                    checked += 1
                 if kept == wanted:
                     return rl_table_names(&self._name_cache, found, wanted)
                 width += wanted - kept  # at most `wanted` plus the names, and the ring has so many
@@ -480,6 +485,15 @@ cdef class Placer:
             if table is not None:
                 return table
         return rl_prepared_table(self.prepared, exclude, self)
+
+    cdef inline bint _is_lasting(self, exclude) except -1:
+        """Whether a few names have earned a table, so that `_walk_past` is not for them."""
+        return self.is_ring and self.may_skip and rl_keeps_coming(&self._streak, exclude)
+
+    cdef inline object _without_lasting(self, exclude):
+        """`_without` for such names. It reads none, so Python must first keep this very set."""
+        table = rl_table_of_same(self.skipping, exclude, self)
+        return rl_table_of_same(self.prepared, exclude, self) if table is None else table
 
 
 cdef bint _owners_in(
@@ -590,11 +604,14 @@ cdef class PlacerBase:
         cdef Placer table = <Placer>rl_cell_take(self._cell)
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        other = table._without(exclude)
+        cdef bint is_lasting = table._is_lasting(exclude)
+        other = table._without_lasting(exclude) if is_lasting else table._without(exclude)
         if type(other) is Placer:
             if (<Placer>other)._skipped != NULL:
                 return (<Placer>other)._name((<Placer>other)._skipping_owner(key))
             return (<Placer>other)._name((<Placer>other)._owner(key))
+        if is_lasting:
+            return self._nodes_among(table, key, 1, exclude, False)[0]
         found = table._walk_past(key, 1, exclude)
         if found is not None:
             return found[0]
@@ -631,17 +648,20 @@ cdef class PlacerBase:
             return self._nodes_among(<Placer>pinned, key, n, exclude, allow_fewer)
         other = <Placer>pinned
         if exclude is not None:
-            if type(n) is int and (self._int_key is None or not PyIndex_Check(key)):
-                found = (<Placer>pinned)._walk_past(key, PyNumber_AsSsize_t(n, NULL), exclude)
-                if found is not None:
-                    return found
-            other = (<Placer>pinned)._without(exclude)
+            if (<Placer>pinned)._is_lasting(exclude):
+                other = (<Placer>pinned)._without_lasting(exclude)
+            else:
+                if type(n) is int and (self._int_key is None or not PyIndex_Check(key)):
+                    found = (<Placer>pinned)._walk_past(key, PyNumber_AsSsize_t(n, NULL), exclude)
+                    if found is not None:
+                        return found
+                other = (<Placer>pinned)._without(exclude)
             if type(other) is not Placer:
                 return self._nodes_among(<Placer>pinned, key, n, exclude, allow_fewer)
         cdef Placer table = <Placer>other
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        if PyIndex_Check(n):
+        if type(n) is int or PyIndex_Check(n):
             if exclude is None and allow_fewer is False:
                 return table._walk_names(key, n)
             if type(n) is int and PyNumber_AsSsize_t(n, NULL) <= table.live_count:

@@ -76,6 +76,21 @@ def test_exclude_three_of_one_key(compare: Compare, kind: str) -> None:
     compare(beside_plain(title, "call", lap, plain, len(keys), 1.5))
 
 
+@pytest.mark.parametrize("size", [6, 12, 24, 99, 999])
+def test_exclude_a_third(compare: Compare, size: int) -> None:
+    get_nodes, keys = HashRing(names(size)).get_nodes, user_keys(CALLS)
+    down = frozenset(names(size)[::3])
+
+    def lap(exclude: frozenset[str] | None) -> Any:
+        for key in keys:
+            answer = get_nodes(key, 3, exclude=exclude)
+        return answer
+
+    assert down.isdisjoint(lap(down))
+    title = f"`HashRing`: find 3 replicas of one key, a third of {size} nodes in a frozen set"
+    compare(beside_plain(title, "call", lambda: lap(down), lambda: lap(None), len(keys), 2))
+
+
 @pytest.mark.parametrize("replicas", [1, 3])
 @pytest.mark.parametrize("kind", LOCATORS)
 def test_exclude_array(compare: Compare, kind: str, replicas: int) -> None:

@@ -8,6 +8,7 @@ import random
 import sys
 import threading
 from collections import Counter, OrderedDict
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -556,6 +557,31 @@ def test_a_retry_stays_in_the_kernels(form: Any) -> None:
         loads.acquire("key", exclude=tried)
 
     assert lines_run(work) == 5  # the call, its three lines, and the return
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the references are Python")
+@pytest.mark.parametrize("n", [None, 3])
+def test_a_few_names_that_stay_excluded_get_a_skipping_table(n: int | None) -> None:
+    ring, smaller = HashRing(NODES), HashRing(set(NAMES) - set(DOWN))
+
+    def ask(locator: Any, key: str, **options: Any) -> Any:
+        return locator.get_nodes(key, n, **options) if n else locator.get_node(key, **options)
+
+    for down in (frozenset(DOWN), frozenset(DOWN)):  # a health check makes an equal set anew
+        assert [ask(ring, it, exclude=down) for it in KEYS] == [ask(smaller, it) for it in KEYS]
+        assert [names is down for names, _ in ring.table.skipping[0]] == [True]
+        assert lines_run(partial(ask, ring, "key", exclude=down)) == 3
+    assert prepared(ring) == []
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the references are Python")
+def test_retries_with_frozen_sets_get_no_table() -> None:
+    ring = HashRing(NODES)
+    ring.get_node(0, exclude=[])
+    for key in KEYS:
+        order = ring.get_nodes(key, 5)
+        assert ring.get_nodes(key, 3, exclude=frozenset(order[:2])) == order[2:]
+    assert list(ring.table.exclusions.unprepared) == [frozenset()]
 
 
 @pytest.mark.skipif(kernels.PURE, reason="the references are Python")

@@ -13,7 +13,8 @@ on a ring never prepare a set, because they skip nodes nearly for free. Where th
 drained table is right. Each algorithm says which of these cases it is, with an `Excluding`.
 
 Equal sets share their tables, whatever their types. The kernels find the table of a frequent set by
-themselves (pyx/excluding.h). Threads that race here may build a table twice, but never wait.
+themselves (pyx/excluding.h). On a ring, they pass up to eight names without any table, unless the
+same frozen set keeps coming. Threads that race here may build a table twice, but never wait.
 """
 
 from __future__ import annotations
