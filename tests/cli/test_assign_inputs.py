@@ -9,6 +9,7 @@ import gzip
 import io
 import lzma
 import random
+import re
 import uuid
 import zipfile
 from collections.abc import Callable
@@ -127,6 +128,11 @@ REFUSED = {
     "--skip-lines 2": b"Title\n\n" + CSV,
     "'Our users' looks like a title: if the header is line 3": b"Our users,\n,\nn,ID\n1,2\n",
     "'ID' looks like a title: if the header is line 2": b"ID,\nid,n\n1,2\n",
+    "'ID ACME' looks like a title: if the header is line 2": b"ID,ACME\nid,n\n1,2\n",
+    "use --skip-lines 1, and otherwise --column 'Id'": b"Report,Id,2026\nn;ID\n1;2\n",
+    "(line 3): the key ' b' has spaces around it": b"n, id\n1,a\n2, b\n",
+    "write --column 'id ' to hash them": "id ,n\na\u00a0,1\n".encode(),
+    "line 1: the key ' a' has spaces around it": b'{" id": " a"}\n',
     "the first row is empty: if the header is line 2": b'"",""\nid,n\n1,2\n',
     "if these are wrong, see --separator": b"name,type\nfoo,ID\n",
     "write one of 'Id', 'ID ' exactly": b"Id;ID \n1;2\n",
@@ -180,7 +186,10 @@ def test_what_may_surprise_gets_a_note(run: Run, words: str) -> None:
     ("args", "data", "keys"),
     [
         ("--column id", b"n; ID \n1;a\n", ["a"]),
-        ("--column id", b"ID,type\na,id\n", ["a"]),
+        ("--column ID", b"ID,type\na,id\n", ["a"]),
+        ("--column id", b"ID, n\na, 1\n", ["a"]),
+        ("--column id", b"n,ID\n1, a\n", [" a"]),
+        ("--column id", "n,id \n1,à\n".encode(), ["à"]),
         ("--column id", b"\t\nid\tn\na\t1\n", ["a"]),
         ("--column id", b"ID,id\na,b\n", ["b"]),
         ("--column id", b'{"ID": "a"}\n', ["a"]),
@@ -454,6 +463,43 @@ def test_a_total_may_be_labelled_in_the_first_column(run: Run, name: str, label:
     book.save("k.xlsx")
     told = run(*ASSIGN, name, "--column", "id").stderr
     assert ("'2003' was placed as a key; if it is the sum" in told) == (label == "Total")
+
+
+@pytest.mark.parametrize("name", ["k.csv", "k.xlsx", "k.parquet"])
+def test_spaces_are_hashed_only_under_the_exact_name(run: Run, refused: Refused, name: str) -> None:
+    Path("k.csv").write_bytes(b"n, id\n1, a\n")
+    book = pytest.importorskip("openpyxl").Workbook()
+    for row in (["n", " id"], [1, " a"]):
+        book.active.append(row)
+    book.save("k.xlsx")
+    pq.write_table(pa.table({" id": pa.array([" a"]).dictionary_encode()}), "k.parquet")
+    assert "the key ' a' has spaces around it" in refused(*ASSIGN, name, "--column", "id")
+    result = run(*ASSIGN, name, "--column", " id", "-o", "-")
+    assert result.stdout.splitlines()[1].replace('"', "") == f" a,{RING[' a']}"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(4))
+def test_an_untidy_table_gives_the_clean_result_or_an_error(run: Run, seed: int) -> None:
+    chance, accepted = random.Random(seed), 0
+    for _ in range(60):
+        heading, separator = chance.choice(["ID", "Id ", " id"]), chance.choice(",;\t|")
+        rows = [["n", heading], *(["1", key] for key in KEYS)]
+        rows = [row[::-1] for row in rows] if seed % 2 else rows
+        if chance.random() < 0.3:
+            rows.insert(0, chance.choice([["Users"], ["iD", "ACME"], ["All", "ID", "2026"]]))
+        for _ in range(chance.randrange(3)):
+            rows.insert(chance.randrange(len(rows) + 1), ["", ""])
+        between = chance.choice(["{}", "{}", "{} ", " {} "]).format(separator)
+        Path("k.csv").write_text("".join(between.join(row) + "\n" for row in rows), "utf-8")
+        result = run(*ASSIGN, "k.csv", "--column", "id", "-o", "-")
+        if result.exit_code == 0:
+            accepted += 1
+            assert list(csv.reader(result.stdout.splitlines()))[1:] == expected(KEYS), rows
+            assert "was taken for 'id'" in result.stderr
+        else:
+            assert re.search("spaces around it|title|is empty", result.stderr), rows
+    assert accepted > 10
 
 
 def test_a_sheet_with_a_title_and_a_total(run: Run, refused: Refused) -> None:

@@ -99,6 +99,8 @@ def test_only_a_file_is_suspected_of_being_a_table(names: str, tmp_path: Path) -
         ("Caches\nname,weight\na,1", 1),
         ("name,weight\na,1\nb", 3),
         ("ticket,name,weight\n#4711,a,1\n,b,1", 2),
+        ("weight,why,name\n1,old,a # gone", 2),
+        ("why,name,weight\nold,#a,1\n,b,1", 2),
         ("Cache,IP,Weight\na,10.0.0.1,1", 1),
         ("Redis node,Shard,Weight\na,1,1", 1),
         ("name,weight\na,1,5", 2),

@@ -143,13 +143,16 @@ def key_column_of_table(
     `below` has the numbers and cells of the next rows, which a message counts as `unit`.
     """
     if how.column is not None and how.column not in names:
-        title = [*filter(None, names)]
+        title, near = [*filter(str.strip, names)], how.columns_in(names)
         for number, row in below:
-            if how.columns_in(row) and len(title) < max(2, len([*filter(None, row)])):
+            # A title may have any width, and `Email` may be the title above `email`.
+            if how.columns_in(row) and (near or len(title) < max(2, len([*filter(None, row)]))):
                 text = " ".join(title)[:80]
                 what = f"{text!r} looks like a title" if text else "the first row is empty"
                 hint = f"; {what}: if the header is {unit} {number}, use --skip-lines {number - 1}"
-                how = replace(how, is_column_exact=True)  # `Email` may be the title above `email`
+                if near:
+                    hint += f", and otherwise --column {names[near[0]]!r}"
+                how = replace(how, is_column_exact=True)
                 break
     return key_column(names, how, file, hint)
 

@@ -35,6 +35,11 @@ _READERS = {
     "arrow": read_arrow,
     "xlsx": read_workbook,
 }
+#: A character that `str.strip` removes, as a pattern for the bytes of its UTF-8.
+_SPACE = (
+    r"[\t-\r\x1c-\x20]|\xc2[\x85\xa0]|\xe1\x9a\x80|\xe2\x80[\x80-\x8a\xa8\xa9\xaf]"
+    r"|\xe2\x81\x9f|\xe3\x80\x80"
+)
 
 
 @dataclass
@@ -70,6 +75,8 @@ def read_batches(
         floats.start_file()
         last = None
         for file, piece in _partitioned(each, how, stdin):
+            if how.column is not None and piece.name != how.column:
+                _check_near_column(piece, how, file)
             last = replace(piece) if len(piece.keys) else last
             piece.keys = floats.keys_of(piece)
             batch = _batch(piece, how, file)
@@ -96,6 +103,34 @@ def read_batches(
     if null_count:
         fate = "skipped" if how.nulls == "skip" else "kept, with no node"
         how.notes["nulls"] = f"{null_count:,} row{'s' * (null_count != 1)} without a key {fate}."
+
+
+def _check_near_column(piece: Piece, how: ReadOptions, file: str) -> None:
+    """Add a note that the key column is not named exactly as `--column`.
+
+    Raises:
+        FormatError: its name has spaces around it, and so has a key. They may be padding, as in a
+            file with a space after each comma, or a part of the key.
+    """
+    import pyarrow.compute as pc
+
+    name = piece.name
+    how.notes.setdefault("column", f"{file}: the column {name!r} was taken for {how.column!r}.")
+    if name == name.strip():
+        return
+    with arrow_errors(file):
+        keys = plain(piece.keys)
+        if not is_text(keys.type):
+            return
+        keys = as_bytes(keys)
+        first = pc.index(pc.match_substring_regex(keys, f"^({_SPACE})|({_SPACE})$"), True).as_py()
+    if first >= 0:
+        key = keys[first].as_py().decode(errors="replace")
+        raise FormatError(
+            f"{piece.where(first)}: the key {key[:80]!r} has spaces around it, like the name of "
+            f"its column; remove the spaces from the file, or write --column {name!r} to hash "
+            "them as a part of each key"
+        )
 
 
 def _total_in(piece: Piece) -> str:

@@ -258,6 +258,11 @@ class _Table(NamedTuple):
         if cells.keys() - self.ignored.keys() != {self.name, self.weight}:
             raise NodeError(f"{line.strip()[:80]!r} must have a name and a weight, as the header")
         name, weight = cells[self.name], cells[self.weight]
+        if self.ignored and _COMMENT.search(name):
+            raise NodeError(
+                f"the # in {name[:80]!r} may begin a comment or belong to the name; in a table "
+                "with further columns, only a whole line can be a comment"
+            )
         if TOTAL.fullmatch(name):
             raise NodeError(f"{name!r} looks like the sum of a table; remove that row")
         if _THOUSANDS.fullmatch(weight) and ("," in weight or self.delimiter != ","):
