@@ -11,6 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader import HashRing, Node, Replicas, locks, placement
+from ringleader.compat import uhashring
 from ringleader.consensus import (
     Block,
     ConfChange,
@@ -108,6 +109,39 @@ assert_type(RedisSlots(["a"]).rebalance(), int)
 locator: Locator = weighted
 assert_type(locator.lookup(["x"]), NDArray[np.uint32])
 loader = load_ring
+
+numbers = np.arange(3, dtype=np.int64)
+Numbers = np.ndarray[tuple[int], np.dtype[np.int64]]
+assert_type(ring.group_keys(["a", "b"]), dict[str, list[str]])
+assert_type(ring.group_keys({1, 2}, exclude={"a"}), dict[str, list[int]])
+assert_type(ring.group_keys(key.encode() for key in "ab"), dict[str, list[bytes]])
+assert_type(ring.group_keys(["a"], rows=True), dict[str, NDArray[np.intp]])
+assert_type(ring.group_keys(numbers), dict[str, Numbers])
+assert_type(ring.group_keys(numbers, rows=True), dict[str, NDArray[np.intp]])
+assert_type(locator.group_keys(["a"]), dict[str, list[str]])
+assert_type(ring.snapshot().group_keys(("a",)), dict[str, list[str]])
+assert_type(ring.lookup_names(["a"]), NDArray[np.object_])
+assert_type(ring.lookup_names(numbers, exclude=["a"]), NDArray[np.object_])
+assert_type(locator.lookup_names(range(3), to="numpy"), NDArray[np.object_])
+assert_type(ring.snapshot().lookup_names(["a"]), NDArray[np.object_])
+
+
+def batches_of(keys: NDArray[np.uint64]) -> None:
+    assert_type(ring.group_keys(keys), dict[str, NDArray[np.uint64]])
+    assert_type(ring.lookup_names(keys), NDArray[np.object_])
+
+
+drop_in = uhashring.HashRing({"a": {"hostname": "a.example", "port": 11211}, "b": 2})
+assert_type(drop_in.get_node("key"), str | None)
+assert_type(drop_in.get_node_port("key"), int | None)
+assert_type(drop_in.get_server("key"), tuple[int, str] | None)
+assert_type([settings["nodename"] for settings in drop_in.range("key", 2)], list[str])
+assert_type(drop_in.nodes["a"]["weight"], int)
+assert_type(list(drop_in.get_nodes()), list[str])
+assert_type(uhashring.HashRing().get_node("key"), str | None)
+assert_type(uhashring.HashRing("a").get_node("key"), str | None)
+assert_type(uhashring.HashRing([1, 2]).get_node("key"), int | None)
+assert_type(uhashring.HashRing[int]().get_node("key"), int | None)
 
 
 class Special(HashRing):
@@ -352,7 +386,7 @@ def every_locator_has(path: str, live: LiveRing) -> list[Locator]:
     loaded = load_locator(path)
     assert_type(loaded.get_node("key", exclude={"a"}), str)
     assert_type(loaded.get_nodes("key", 3, exclude=["a"], allow_fewer=True), list[str])
-    assert_type(loaded.group_keys(["key"], nulls="skip"), dict[str, Any])
+    assert_type(loaded.group_keys(["key"], nulls="skip"), dict[str, list[str]])
     assert_type(loaded.snapshot()["key"], str)
     assert_type(BoundedLoads(loaded, margin=2).acquire("key", exclude={"a"}), str)
     loaded.copy().set_nodes(["a", Node("b")])

@@ -28,7 +28,7 @@ TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     import functools
     import typing
-    from typing import overload
+    from typing import Literal, overload
 
     import numpy as np
     import numpy.typing as npt
@@ -394,6 +394,39 @@ class Located(TableLocator):
         table.check_wanted(1)
         return columns.compute(keys, self._keyed(table.lookup), np.uint32, None, None, threads)
 
+    if TYPE_CHECKING:
+
+        @overload
+        def lookup_names(
+            self,
+            keys: columns.ArrowArray | columns.ArrowStream,
+            *,
+            to: None = None,
+            threads: int = 1,
+            nulls: owners.Nulls = "refuse",
+            exclude: Iterable[str | Node] | None = None,
+        ) -> typing.Any: ...
+        @overload
+        def lookup_names(
+            self,
+            keys: columns.KeyColumn,
+            *,
+            to: Literal["numpy"] | None = None,
+            threads: int = 1,
+            nulls: owners.Nulls = "refuse",
+            exclude: Iterable[str | Node] | None = None,
+        ) -> npt.NDArray[np.object_]: ...
+        @overload
+        def lookup_names(
+            self,
+            keys: columns.KeyColumn,
+            *,
+            to: owners.Library | None = None,
+            threads: int = 1,
+            nulls: owners.Nulls = "refuse",
+            exclude: Iterable[str | Node] | None = None,
+        ) -> typing.Any: ...
+
     @DIRECT.lookup_names
     def lookup_names(
         self,
@@ -426,6 +459,49 @@ class Located(TableLocator):
         return owners.named(
             functools.partial(self._lookup_in, table, threads), table.names, keys, to, nulls
         )
+
+    if TYPE_CHECKING:
+
+        @overload
+        def group_keys(
+            self,
+            keys: columns.KeyColumn,
+            *,
+            rows: Literal[True],
+            threads: int = 1,
+            nulls: owners.WithoutNulls = "refuse",
+            exclude: Iterable[str | Node] | None = None,
+        ) -> dict[str, npt.NDArray[np.intp]]: ...
+        @overload
+        def group_keys(
+            self,
+            keys: owners.ColumnT,
+            *,
+            rows: Literal[False] = False,
+            threads: int = 1,
+            nulls: owners.WithoutNulls = "refuse",
+            exclude: Iterable[str | Node] | None = None,
+        ) -> dict[str, owners.ColumnT]: ...
+        @overload
+        def group_keys(
+            self,
+            keys: Iterable[owners.KeyT],
+            *,
+            rows: Literal[False] = False,
+            threads: int = 1,
+            nulls: owners.WithoutNulls = "refuse",
+            exclude: Iterable[str | Node] | None = None,
+        ) -> dict[str, list[owners.KeyT]]: ...
+        @overload
+        def group_keys(
+            self,
+            keys: columns.KeyColumn,
+            *,
+            rows: bool = False,
+            threads: int = 1,
+            nulls: owners.Nulls = "refuse",
+            exclude: Iterable[str | Node] | None = None,
+        ) -> dict[str, typing.Any]: ...
 
     @DIRECT.group_keys
     def group_keys(

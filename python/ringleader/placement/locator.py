@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Protocol, Self, overload, runtime_checkable
+from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, overload, runtime_checkable
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader.keys import Column, Key, KeyColumn
+from ringleader.keys import ArrowArray, ArrowStream, Column, Key, KeyColumn
 from ringleader.placement.bases import CopyMixin as CopyMixin
 from ringleader.placement.bases import TableLocator as TableLocator
 from ringleader.placement.node import Node
-from ringleader.placement.owners import Library, Nulls
+from ringleader.placement.owners import ColumnT, KeyT, Library, Nulls, WithoutNulls
 from ringleader.placement.snapshot import Snapshot
 from ringleader.placement.topology import Replicas
 
@@ -139,6 +139,36 @@ class Locator(BasicLocator, Protocol, metaclass=_ChecksBasics):
     ) -> NDArray[np.uint32]:
         """The position of each key's owner, shape (len(keys),)."""
 
+    @overload
+    def lookup_names(
+        self,
+        keys: ArrowArray | ArrowStream,
+        *,
+        to: None = None,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
+        exclude: Iterable[str | Node] | None = None,
+    ) -> Any: ...
+    @overload
+    def lookup_names(
+        self,
+        keys: KeyColumn,
+        *,
+        to: Literal["numpy"] | None = None,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
+        exclude: Iterable[str | Node] | None = None,
+    ) -> NDArray[np.object_]: ...
+    @overload
+    def lookup_names(
+        self,
+        keys: KeyColumn,
+        *,
+        to: Library | None = None,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
+        exclude: Iterable[str | Node] | None = None,
+    ) -> Any: ...
     def lookup_names(
         self,
         keys: KeyColumn,
@@ -150,6 +180,46 @@ class Locator(BasicLocator, Protocol, metaclass=_ChecksBasics):
     ) -> Any:
         """The name of each key's owner, as a column."""
 
+    @overload
+    def group_keys(
+        self,
+        keys: KeyColumn,
+        *,
+        rows: Literal[True],
+        threads: int = 1,
+        nulls: WithoutNulls = "refuse",
+        exclude: Iterable[str | Node] | None = None,
+    ) -> dict[str, NDArray[np.intp]]: ...
+    @overload
+    def group_keys(
+        self,
+        keys: ColumnT,
+        *,
+        rows: Literal[False] = False,
+        threads: int = 1,
+        nulls: WithoutNulls = "refuse",
+        exclude: Iterable[str | Node] | None = None,
+    ) -> dict[str, ColumnT]: ...
+    @overload
+    def group_keys(
+        self,
+        keys: Iterable[KeyT],
+        *,
+        rows: Literal[False] = False,
+        threads: int = 1,
+        nulls: WithoutNulls = "refuse",
+        exclude: Iterable[str | Node] | None = None,
+    ) -> dict[str, list[KeyT]]: ...
+    @overload
+    def group_keys(
+        self,
+        keys: KeyColumn,
+        *,
+        rows: bool = False,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
+        exclude: Iterable[str | Node] | None = None,
+    ) -> dict[str, Any]: ...
     def group_keys(
         self,
         keys: KeyColumn,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import pairwise
-from typing import Any, Literal, TypeAlias, get_args
+from typing import Any, Literal, TypeAlias, TypeVar, get_args
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,15 +13,28 @@ from numpy.typing import NDArray
 from ringleader import containers, kernels, limits
 from ringleader.containers import Container, recognise
 from ringleader.errors import KeyTypeError, SettingError
-from ringleader.keys import Column, Kernel, KeyColumn, as_column, check_out
+from ringleader.keys import (
+    ArrowArray,
+    ArrowStream,
+    Column,
+    Kernel,
+    Key,
+    KeyColumn,
+    as_column,
+    check_out,
+)
 
 #: The position of no node.
 NO_NODE = 2**32 - 1
 
 Nulls: TypeAlias = Literal["refuse", "skip", "keep"]
+WithoutNulls: TypeAlias = Literal["refuse", "skip"]
 Library: TypeAlias = Literal["arrow", "pandas", "polars", "numpy"]
 Positions: TypeAlias = NDArray[np.uint32]
 Lookup: TypeAlias = Callable[[Container], Positions]
+#: Keys of a plain collection come back in a list, and those of a column in a column of its type.
+KeyT = TypeVar("KeyT", bound=Key)
+ColumnT = TypeVar("ColumnT", bound=NDArray[np.generic] | ArrowArray | ArrowStream)
 
 _WORDS = {"nulls": get_args(Nulls), "to": get_args(Library)}
 

@@ -16,6 +16,8 @@ from ringleader.placement.bases import DIRECT
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     import typing
+    from collections.abc import Iterable
+    from typing import Literal, overload
 
     import numpy as np
     import numpy.typing as npt
@@ -148,6 +150,36 @@ class Snapshot(kernels.snapshot.SnapshotBase):
             keys, self._watched(self._lookup_replicas), "uint32", n, out, threads
         )
 
+    if TYPE_CHECKING:
+
+        @overload
+        def lookup_names(
+            self,
+            keys: columns.ArrowArray | columns.ArrowStream,
+            *,
+            to: None = None,
+            threads: int = 1,
+            nulls: owners.Nulls = "refuse",
+        ) -> typing.Any: ...
+        @overload
+        def lookup_names(
+            self,
+            keys: columns.KeyColumn,
+            *,
+            to: Literal["numpy"] | None = None,
+            threads: int = 1,
+            nulls: owners.Nulls = "refuse",
+        ) -> npt.NDArray[np.object_]: ...
+        @overload
+        def lookup_names(
+            self,
+            keys: columns.KeyColumn,
+            *,
+            to: owners.Library | None = None,
+            threads: int = 1,
+            nulls: owners.Nulls = "refuse",
+        ) -> typing.Any: ...
+
     @DIRECT.lookup_names
     def lookup_names(
         self,
@@ -161,6 +193,45 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         return owners.named(
             partial(self.lookup, threads=threads), self._all_names(), keys, to, nulls
         )
+
+    if TYPE_CHECKING:
+
+        @overload
+        def group_keys(
+            self,
+            keys: columns.KeyColumn,
+            *,
+            rows: Literal[True],
+            threads: int = 1,
+            nulls: owners.WithoutNulls = "refuse",
+        ) -> dict[str, npt.NDArray[np.intp]]: ...
+        @overload
+        def group_keys(
+            self,
+            keys: owners.ColumnT,
+            *,
+            rows: Literal[False] = False,
+            threads: int = 1,
+            nulls: owners.WithoutNulls = "refuse",
+        ) -> dict[str, owners.ColumnT]: ...
+        @overload
+        def group_keys(
+            self,
+            keys: Iterable[owners.KeyT],
+            *,
+            rows: Literal[False] = False,
+            threads: int = 1,
+            nulls: owners.WithoutNulls = "refuse",
+        ) -> dict[str, list[owners.KeyT]]: ...
+        @overload
+        def group_keys(
+            self,
+            keys: columns.KeyColumn,
+            *,
+            rows: bool = False,
+            threads: int = 1,
+            nulls: owners.Nulls = "refuse",
+        ) -> dict[str, typing.Any]: ...
 
     @DIRECT.group_keys
     def group_keys(

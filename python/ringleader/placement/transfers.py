@@ -4,21 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Literal, TypeVar, overload
+from typing import Literal, overload
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringleader.containers import Container, recognise
 from ringleader.errors import SpaceError
-from ringleader.keys import ArrowArray, ArrowStream, Key, KeyColumn
+from ringleader.keys import KeyColumn
 from ringleader.placement.change import Change
 from ringleader.placement.key_ranges import KeyRanges
 from ringleader.placement.locator import BasicLocator
+from ringleader.placement.owners import ColumnT, KeyT
 from ringleader.placement.ranges import CIRCLE
-
-_Key = TypeVar("_Key", bound=Key)
-_Column = TypeVar("_Column", bound=NDArray[np.generic] | ArrowArray | ArrowStream)
 
 
 class _Selecting:
@@ -27,9 +25,9 @@ class _Selecting:
     @overload
     def select(self, keys: KeyColumn, *, rows: Literal[True]) -> NDArray[np.intp]: ...
     @overload
-    def select(self, keys: _Column, *, rows: Literal[False] = False) -> _Column: ...
+    def select(self, keys: ColumnT, *, rows: Literal[False] = False) -> ColumnT: ...
     @overload
-    def select(self, keys: Iterable[_Key], *, rows: Literal[False] = False) -> list[_Key]: ...
+    def select(self, keys: Iterable[KeyT], *, rows: Literal[False] = False) -> list[KeyT]: ...
     def select(self, keys: KeyColumn, *, rows: bool = False) -> KeyColumn:
         """Return those of the keys that have to be copied, or dropped, in their order.
 

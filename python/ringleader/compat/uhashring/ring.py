@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
+from types import GenericAlias
 
 from ringleader.compat._rings import ChangeLock, DropIn, State, check_total, numbered
 from ringleader.compat.uhashring.custom import CustomPoints
@@ -12,10 +13,35 @@ from ringleader.kernels import continuum
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, KeysView
-    from typing import Any
+    from typing import Any, Generic, TypedDict, TypeVar
 
-    #: The settings of one node.
+    #: The type of the nodes' names.
+    Name = TypeVar("Name", default=str)
+    #: The settings that a caller gives for one node. Any of them may be missing.
     Settings = dict[str, Any]
+
+    class NodeSettings(TypedDict, Generic[Name]):
+        """All settings of one node."""
+
+        hostname: Name | str
+        instance: Any  # whatever the caller keeps there, such as a client
+        nodename: Name
+        port: int | None
+        vnodes: int
+        weight: int
+
+    class _OfNames(Generic[Name]):
+        pass
+
+else:
+    Name = object
+
+    class _OfNames:
+        """Lets programs write `HashRing[int]`, as `typing.Generic` would."""
+
+        __slots__ = ()
+        __class_getitem__ = classmethod(GenericAlias)
+
 
 __all__ = ["HashRing"]
 
@@ -45,12 +71,15 @@ def _count(number: int) -> int:
     return max(range(number).stop, 0)
 
 
-class HashRing(DropIn, continuum.NodeLookup):
+class HashRing(DropIn, continuum.NodeLookup, _OfNames[Name]):
     """The ring of `uhashring.HashRing`, with compiled lookups and changes.
 
     A key may be any object, and `str(key)` is hashed. A lookup in an empty ring returns None.
     Any number of threads may read and change the ring. A change that raises leaves it as it was.
     The dictionaries and views that the ring returns do not follow later changes.
+
+    A type checker takes the names for `str`, unless `nodes` or an annotation such as
+    `HashRing[int]` says otherwise. It takes hashes for `int`, and knows nothing of an `instance`.
 
     Args:
         nodes: one name, a list of hashable objects, or a dictionary. The dictionary gives each
@@ -73,7 +102,7 @@ class HashRing(DropIn, continuum.NodeLookup):
 
     def __init__(
         self,
-        nodes: Any = _NO_NODES,
+        nodes: str | list[Name] | dict[Name, Any] = _NO_NODES,
         *,
         hash_fn: Callable[[Any], Any] | str | None = None,
         vnodes: int | None = None,
@@ -95,8 +124,8 @@ class HashRing(DropIn, continuum.NodeLookup):
         self._ringleader_changing = ChangeLock()
         self._ringleader_state = self._ringleader_empty()
         if isinstance(nodes, str):
-            nodes = [nodes]
-        if isinstance(nodes, list):
+            self._ringleader_rebuild({nodes: self._ringleader_settings(nodes, {})})
+        elif isinstance(nodes, list):
             self._ringleader_rebuild({name: self._ringleader_settings(name, {}) for name in nodes})
         elif isinstance(nodes, dict):
             self._ringleader_rebuild(
@@ -174,7 +203,7 @@ class HashRing(DropIn, continuum.NodeLookup):
             del counts[name]
         return State(points, nodes, counts)
 
-    def add_node(self, nodename: Any, conf: int | Settings = _WEIGHT_ONE) -> None:
+    def add_node(self, nodename: Name, conf: int | Settings = _WEIGHT_ONE) -> None:
         """Add a node, or replace its settings. `ring[nodename] = conf` does the same.
 
         Args:
@@ -202,7 +231,7 @@ class HashRing(DropIn, continuum.NodeLookup):
                     self._ringleader_without_points(nodename, nodes), {nodename: new}
                 )
 
-    def remove_node(self, nodename: Any) -> None:
+    def remove_node(self, nodename: Name) -> None:
         """Remove a node. `del ring[nodename]` does the same.
 
         Raises:
@@ -231,7 +260,11 @@ class HashRing(DropIn, continuum.NodeLookup):
 
     # --- lookups; `get_node` is inherited from the kernel ---------------------------------------
 
-    def get(self, key: object) -> Settings | None:
+    if TYPE_CHECKING:
+
+        def get_node(self, key: object) -> Name | None: ...
+
+    def get(self, key: object) -> NodeSettings[Name] | None:
         """Return the settings of the key's node."""
         state = self._ringleader_state
         return state.nodes[state.points.node_of(key)] if state.points else None
@@ -247,24 +280,27 @@ class HashRing(DropIn, continuum.NodeLookup):
 
     __getitem__ = get_node_instance
 
-    def get_node_hostname(self, key: object) -> Any:
+    def get_node_hostname(self, key: object) -> Name | str | None:
         """Return the `hostname` of the key's node."""
-        return self._ringleader_setting(key, "hostname")
+        hostname: Name | str | None = self._ringleader_setting(key, "hostname")
+        return hostname
 
-    def get_node_port(self, key: object) -> Any:
+    def get_node_port(self, key: object) -> int | None:
         """Return the `port` of the key's node."""
-        return self._ringleader_setting(key, "port")
+        port: int | None = self._ringleader_setting(key, "port")
+        return port
 
-    def get_node_weight(self, key: object) -> Any:
+    def get_node_weight(self, key: object) -> int | None:
         """Return the `weight` of the key's node."""
-        return self._ringleader_setting(key, "weight")
+        weight: int | None = self._ringleader_setting(key, "weight")
+        return weight
 
     def get_node_pos(self, key: object) -> int | None:
         """Return the index of the key's point in `get_points()`."""
         points = self._ringleader_state.points
         return int(points.position_of(key)) if points else None
 
-    def get_server(self, key: object) -> tuple[Any, Any] | None:
+    def get_server(self, key: object) -> tuple[int, Name] | None:
         """Return the key's point and the name of its node."""
         points = self._ringleader_state.points
         if not points:
@@ -272,12 +308,12 @@ class HashRing(DropIn, continuum.NodeLookup):
         position = points.position_of(key)
         return points.point_at(position), points.node_at(position)
 
-    def get_key(self, key: object) -> Any:
+    def get_key(self, key: object) -> int:
         """Return the hash of the key."""
         return self.hashi(key)
 
     @property
-    def hashi(self) -> Callable[..., Any]:
+    def hashi(self) -> Callable[..., int]:
         """The hash function. With ketama, its argument `replica` chooses a word of the digest."""
         return self._ringleader_hash_fn or (
             _ketama_hash if self._ringleader_is_ketama else _default_hash
@@ -285,7 +321,7 @@ class HashRing(DropIn, continuum.NodeLookup):
 
     def range(
         self, key: object, size: int | None = None, unique: bool = True
-    ) -> Iterator[Settings]:
+    ) -> Iterator[NodeSettings[Name]]:
         """Yield the settings of nodes, once around the ring, beginning with the key's node.
 
         Args:
@@ -307,7 +343,7 @@ class HashRing(DropIn, continuum.NodeLookup):
             if yielded == size:
                 return
 
-    def iterate_nodes(self, key: object, distinct: bool = True) -> Iterator[Any]:
+    def iterate_nodes(self, key: object, distinct: bool = True) -> Iterator[Name | None]:
         """Yield the `nodename` of each node that `range` yields. An empty ring yields None."""
         is_empty = True
         if (
@@ -321,7 +357,7 @@ class HashRing(DropIn, continuum.NodeLookup):
 
     # --- views ----------------------------------------------------------------------------------
 
-    def get_nodes(self) -> KeysView[Any]:
+    def get_nodes(self) -> KeysView[Name]:
         """Return the names of all nodes."""
         return self._ringleader_state.nodes.keys()
 
@@ -329,7 +365,7 @@ class HashRing(DropIn, continuum.NodeLookup):
         """Return the `instance` of each node that has one."""
         return list(filter(None, (settings["instance"] for settings in self.nodes.values())))
 
-    def get_points(self) -> list[tuple[Any, Any]]:
+    def get_points(self) -> list[tuple[int, Name]]:
         """Return each point and the name of its node, in ascending order."""
         return list(self._ringleader_state.pairs())
 
@@ -340,17 +376,17 @@ class HashRing(DropIn, continuum.NodeLookup):
         print(heading, *(f"{name} ({point})" for point, name in pairs), sep="\n")
 
     @property
-    def nodes(self) -> dict[Any, Settings]:
+    def nodes(self) -> dict[Name, NodeSettings[Name]]:
         """The settings of each node. After you edit a weight here, call `regenerate`."""
         return self._ringleader_state.nodes
 
     @property
-    def distribution(self) -> Counter[Any]:
+    def distribution(self) -> Counter[Name]:
         """How many points each node was given."""
         return Counter(self._ringleader_state.counts)
 
     @property
-    def ring(self) -> dict[Any, Any]:
+    def ring(self) -> dict[int, Name]:
         """The name of the node of each point. Writing to this dictionary moves no key."""
         return self._ringleader_state.nodes_by_point
 
@@ -365,7 +401,7 @@ class HashRing(DropIn, continuum.NodeLookup):
         return _Runtime(self)
 
     @property
-    def _keys(self) -> list[Any]:
+    def _keys(self) -> list[int]:
         return self._ringleader_state.sorted_points
 
     conf = _nodes = nodes
@@ -375,7 +411,7 @@ class HashRing(DropIn, continuum.NodeLookup):
 class _Runtime:
     """A ring under the names of uhashring's second object."""
 
-    def __init__(self, ring: HashRing) -> None:
+    def __init__(self, ring: HashRing[Name]) -> None:
         self._of = ring
 
     def __getattr__(self, name: str) -> Any:
