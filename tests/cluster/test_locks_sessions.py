@@ -9,14 +9,16 @@ import asyncio
 import itertools
 import logging
 import socket
+import ssl
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from queue import Queue
 
 import pytest
 from click.testing import CliRunner
-from cluster.cell_servers import Relay, cell_of, ready, zookeeper_in
+from cluster.cell_servers import Relay, cell_of, ready, secure, zookeeper_in
 from cluster.processes import wait_until
 
 from ringleader import Node, errors, live, locks
@@ -413,3 +415,38 @@ def test_a_connect_that_fails_or_is_cancelled_leaves_nothing_behind(relay):
 
     relay.is_silent = True
     in_loop(main())
+
+
+# --- TLS ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.ci
+def test_a_late_handshake_is_overtaken_by_one_with_another_server(tmp_path):
+    """The third relay is down at first, so it is dialed only once a handshake is late."""
+
+    def relays():
+        made = [stack.enter_context(closing(Relay(node))) for _ in range(3)]
+        made[2].is_down = True
+        return made, [each.host for each in made]
+
+    def fail(made, cell):
+        used, other = sorted(made[:2], key=lambda it: it.host != cell._session._server)
+        other.is_silent, made[2].is_down, used.is_down = True, False, True
+
+    async def main():
+        made, hosts = relays()
+        async with aio.connect(hosts, timeout=9, tls=tls) as cell, cell.lock("/b") as held:
+            await asyncio.sleep(0.5)
+            fail(made, cell)
+            assert await cell.check(held.sequencer)
+            assert cell._session._server == hosts[2]
+
+    with cell_of(tmp_path, 1, tls=secure(tmp_path)) as node, ExitStack() as stack:
+        ready(node, tls := ssl.create_default_context(cafile=tmp_path / "ca.pem"))
+        made, hosts = relays()
+        with locks.connect(hosts, timeout=9, tls=tls) as cell, cell.lock("/a") as held:
+            time.sleep(0.5)
+            fail(made, cell)
+            assert cell.check(held.sequencer)
+            assert cell._session._server == hosts[2]
+        in_loop(main())

@@ -1,4 +1,4 @@
-"""Locks and live rings in the workers of gunicorn and uWSGI, which load the application first."""
+"""Our clients in the workers of gunicorn and uWSGI, which load the application first."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import ssl
 import subprocess
 import sys
 from contextlib import contextmanager, suppress
+from types import ModuleType
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
@@ -16,6 +17,7 @@ from cluster.processes import inside, wait_until
 from support.ports import free_ports
 
 from ringleader import live
+from ringleader.replicated import replicate
 
 pytestmark = pytest.mark.soak
 
@@ -31,6 +33,34 @@ def application(environment, start):
     with locks.connect({hosts!r}, tls=tls) as cell, cell.lock({path!r} + "-lock") as held:
         start("200 OK", [])
         return [f"{{os.getpid()}} {{bool(held)}} {{ring.stale}} {{' '.join(ring.names)}}".encode()]
+"""
+COUNTER = """
+from dataclasses import dataclass
+from ringleader.replicated import command
+
+@dataclass
+class Counter:
+    total: int = 0
+
+    @command
+    def add(self) -> int:
+        self.total += 1
+        return self.total
+"""
+CLIENT = """
+import uwsgi
+import ringleader
+uwsgi.post_fork_hook = lambda: said.append("hooked")
+
+from counter import Counter
+from ringleader.replicated import connect
+
+client = connect(Counter, ["127.0.0.1:{port}"])
+said = [str(client.get("x").add())]
+
+def application(environment, start):
+    start("200 OK", [])
+    return [" ".join([*said, str(client.get("x").add())]).encode()]
 """
 UWSGI = ["-c", "import pyuwsgi, sys; pyuwsgi.run(sys.argv[1:])", "--processes=2", "--module=shop"]
 GUNICORN = ["-m", "gunicorn", "--workers=2", "--preload", "shop"]
@@ -96,3 +126,19 @@ def test_each_worker_takes_locks_and_follows_the_ring(cell, tmp_path, name):
         with live.announce(hosts, path, "new", tls=tls):
             old.close()
             wait_until(both_follow, "both workers have the new ring", step=0.01)
+
+
+@pytest.mark.ci
+def test_a_client_of_replicated_objects_goes_on_under_uwsgi(tmp_path, monkeypatch):
+    """The application has also replaced our hook between two of its imports."""
+    port, peer_port = free_ports(2)
+    (tmp_path / "counter.py").write_text(COUNTER, "utf-8")
+    (tmp_path / "shop.py").write_text(CLIENT.format(port=port), "utf-8")
+    monkeypatch.setitem(sys.modules, "counter", module := ModuleType("counter"))
+    exec(COUNTER, vars(module))
+    members = {"a": f"127.0.0.1:{peer_port}"}
+    with (
+        replicate(module.Counter, me="a", members=members, directory=tmp_path / "data", port=port),
+        serving([*UWSGI, "--master"], tmp_path) as ask,
+    ):
+        assert wait_until(ask, "the server answers", 60, 0.25) == ["1", "hooked", "2"]
