@@ -19,7 +19,7 @@ import pytest
 from ringleader import errors
 from ringleader.locks import _dialer, _probes, aio, jute, options
 from ringleader.locks._dialer import Dialer
-from ringleader.locks._names import Names
+from ringleader.locks._names import Names, Server
 from ringleader.locks._probes import Answer
 from ringleader.locks.jute import Op, Xid
 from ringleader.locks.protocol.calls import NO_WATCH, Call
@@ -49,6 +49,7 @@ class Network:
         self.handshakes, self.queue_s = [], 0
         for module in (_dialer, _probes):
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now_s))
+        monkeypatch.setattr(_dialer, "_progress", {})
         hosts = [f"127.0.0.1:{port}" for port in ROUND_TRIPS_S]
         self.session = Session(options.checked(hosts, 10, 45, None, tls), self, lambda: self.now_s)
         self.dialer = Dialer(self.session, self)
@@ -287,6 +288,20 @@ def test_a_late_handshake_is_not_given_up_while_the_others_are_as_late(monkeypat
     assert network.attached() < 8.1
     assert (network.dialed[0], network.probed) == (network.port, [])
     assert len(network.dialed) == len(set(network.dialed))
+
+
+@pytest.mark.parametrize(("is_ahead", "count"), [(True, 1), (False, 9)])
+def test_no_handshake_is_late_while_those_ahead_of_it_are_answered(monkeypatch, is_ahead, count):
+    network = Network(monkeypatch, tls=TLS)
+    network.run(5)
+    network.dialed, network.queue_s, died_s = [], 8, network.now_s
+    network.fail("dead", network.port)
+    for _ in range(8):
+        network.run(1)
+        host = ("127.0.0.1", network.dialed[0])
+        _dialer._progress[Server(host, host)] = died_s if is_ahead else network.now_s, network.now_s
+    network.attached()
+    assert (network.port, len(network.dialed)) == (network.dialed[0], count)
 
 
 def test_handshakes_that_a_silence_has_swallowed_are_repeated_in_time(monkeypatch):

@@ -52,6 +52,9 @@ CELL_INVALIDATED_MAX: Final = 64
 CELL_UNAUTHENTICATED_MAX: Final = 2_000
 CELL_HANDSHAKE_BYTES_MAX: Final = 2**13
 CELL_HANDSHAKE_S: Final = 10.0
+#: The CPU time for which the port answers TLS hellos in one turn of the event loop. They come all
+#: at once after a node's death, when one late follower is enough to cost the cell its leader.
+CELL_TLS_TURN_S: Final = 0.004
 #: Once this share of `sessions_max` is taken, a new session has only CELL_LOGIN_S to authenticate.
 CELL_SESSIONS_SHARE: Final = 0.9
 CELL_LOGIN_S: Final = 1.0

@@ -48,6 +48,11 @@ _PAUSE_S, _PAUSE_TLS_S = 0.02, 0.1
 #: After a handshake in vain, the pause is so many times the wait for that handshake's turn.
 _RELIEF_FACTOR = 4
 
+#: For each server, when the last connection that this process has opened to it was begun, and when
+#: it was open. So a session knows that the handshakes ahead of its own are being answered.
+_progress: dict[Server, tuple[float, float]] = {}
+_PROGRESS_SERVERS_MAX = 1024
+
 
 class _Dials:
     """The connections that one attempt is making.  The session gets the first that is open."""
@@ -56,6 +61,7 @@ class _Dials:
         self._connect = partial(network.connect, wait_s=wait_s, answer_s=answer_s)
         self.pending: dict[Server, Pending[None]] = {}
         self.winner: Server | None = None
+        self.began_s = time.monotonic()
         self._is_closed = False
 
     def add(self, server: Server) -> None:
@@ -66,6 +72,15 @@ class _Dials:
     def are_over(self) -> bool:
         return bool(self.winner) or all(each.done() for each in self.pending.values())
 
+    def wait_while_it_answers(self, server: Server, late_s: float) -> Waits[None]:
+        """Wait until the server has answered none of the earlier handshakes for `late_s`."""
+        left_s = late_s
+        while left_s > 0 and not self.are_over():
+            yield from wait(left_s, self.are_over)
+            began_s, opened_s = _progress.get(server, (math.inf, 0.0))
+            is_ahead = began_s < self.began_s + late_s  # they are answered only roughly in order
+            left_s = opened_s + late_s - time.monotonic() if is_ahead else 0.0
+
     def close(self) -> None:
         self._is_closed = True
         for server, each in self.pending.items():
@@ -75,7 +90,9 @@ class _Dials:
     def _takes(self, server: Server) -> bool:
         if self.winner or self._is_closed:
             return False
-        self.winner = server
+        if len(_progress) >= _PROGRESS_SERVERS_MAX:
+            _progress.clear()
+        self.winner, _progress[server] = server, (self.began_s, time.monotonic())
         return True
 
 
@@ -148,10 +165,9 @@ class Dialer:
         """Use a server until the connection ends, or another one if its handshake is late."""
         session = self._session
         dials = _Dials(self._network, self._dial_s, max(session.answer_s, self._wait_s))
-        began_s = time.monotonic()
         dials.add(server)
         if self._has_tls:
-            yield from wait(self._late_s(server), dials.are_over)
+            yield from dials.wait_while_it_answers(server, self._late_s(server))
             if not dials.are_over():
                 self._has_met_silence = True
                 for other in self._probes.unsuspected:
@@ -165,7 +181,10 @@ class Dialer:
             is_silent = isinstance(error, TimeoutError) or len(dials.pending) > 1
             return server, Outcome.SILENT if is_silent else Outcome.REFUSED
         if dials.winner == server:
-            took_s, round_trip_s = time.monotonic() - began_s, self._probes.round_trip_s(server)
+            took_s, round_trip_s = (
+                time.monotonic() - dials.began_s,
+                self._probes.round_trip_s(server),
+            )
             self._queued_s = queued_s(took_s, 0.0 if math.isinf(round_trip_s) else round_trip_s)
         yield from wait(math.inf, lambda: session.is_attached or not session.is_connected)
         if session.is_attached:

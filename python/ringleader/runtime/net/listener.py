@@ -53,6 +53,7 @@ class Listener:
         factory: makes the protocols.
         context: the server's TLS context, or None.
         seconds: timeout for a client's hello, and again for the handshake.
+        turn_s: the CPU time for which the port answers TLS hellos in one turn of the event loop.
         admits: whether there is room for another connection with TLS, given the number of
             unfinished ones. It counts its refusals. An unfinished connection is then closed, or
             else the new one. That is silent: TLS has no message for it.
@@ -74,6 +75,7 @@ class Listener:
         context: ssl.SSLContext | None = None,
         *,
         seconds: float = CLIENT_TLS_SECONDS,
+        turn_s: float = TLS_TURN_SECONDS,
         admits: Callable[[int], bool] = lambda count: True,
         wants_more: Callable[[], bool] = lambda: True,
         drops: Callable[[socket.socket], bool] = lambda sock: False,
@@ -91,7 +93,7 @@ class Listener:
             ssl_handshake_timeout=seconds,
         )
         self._plain = plain if context else factory
-        self._context = context
+        self._context, self._turn_s = context, turn_s
         #: The handshakes that may begin in one turn, and when their cost was measured.
         self._turn_count, self._measured_s = CLIENTS_CLOSED_PER_TURN, -math.inf
         self._acceptor = Acceptor(
@@ -205,7 +207,7 @@ class Listener:
         self._begins = False
         now_s = self._loop.time()
         if self._context and len(self._ready) > 1 and now_s > self._measured_s + _MEASURE_PERIOD_S:
-            count = math.ceil(TLS_TURN_SECONDS / handshake_cost_s(self._context))
+            count = math.ceil(self._turn_s / handshake_cost_s(self._context))
             self._turn_count, self._measured_s = min(count, CLIENTS_CLOSED_PER_TURN), now_s
         for sock in [*islice(self._ready, self._turn_count)]:
             if departure.waited_s(sock) > 0:

@@ -12,6 +12,7 @@ from typing import Any, cast
 from ringleader.limits import (
     CELL_DRAIN_STEP_S,
     CELL_DRAIN_STEPS,
+    CELL_TLS_TURN_S,
     CELL_UNAUTHENTICATED_MAX,
 )
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -79,6 +80,7 @@ class LockListener:
             host,
             port,
             context=context,
+            turn_s=CELL_TLS_TURN_S,
             admits=self._admits,
             wants_more=self._wants_more,
             failed=self._note_handshake,
