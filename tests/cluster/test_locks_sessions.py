@@ -19,7 +19,8 @@ from queue import Queue
 import pytest
 from click.testing import CliRunner
 from cluster.cell_servers import Relay, cell_of, ready, secure, zookeeper_in
-from cluster.processes import wait_until
+from cluster.processes import ROOT, wait_until
+from prometheus_client.parser import text_string_to_metric_families
 
 from ringleader import Node, errors, live, locks
 from ringleader.cli.app import app
@@ -159,6 +160,25 @@ def test_a_session_logs_each_change_of_its_state_once(relay, cell, path, caplog)
     with locks.connect(relay.host) as own:
         pass
     assert lines() == []
+
+
+@pytest.mark.ci("ours")
+def test_the_gauges_and_the_probe_of_the_manual(hosts, relay, path):
+    def gauges():
+        families = text_string_to_metric_families(names["metrics"](election, owner))
+        return [family.samples[0].value for family in families]
+
+    page = (ROOT / "docs/howto/monitor.md").read_text("utf-8")
+    exec(page.split("```python")[1].partition("```")[0], names := {})
+    with (
+        closing(Relay(hosts)) as second,
+        locks.Election(relay.host, f"{path}/leader", timeout=SHORT_S) as election,
+        live.own(second.host, f"{path}/carts", "a", partitions=4, timeout=SHORT_S) as owner,
+    ):
+        next(election)
+        wait_until(lambda: (gauges(), names["ready"](owner)) == ([1, 1, 1, 4], 200), "all is well")
+        relay.is_down = second.is_down = True
+        wait_until(lambda: (gauges(), names["ready"](owner)) == ([0, 0, 0, 0], 503), "it shows")
 
 
 def test_close_ends_the_loop_of_a_waiting_candidate(hosts, cell, path):
