@@ -13,6 +13,7 @@ from _weakref import ref
 
 from ringleader import limits
 from ringleader._internal.after_fork import call_around_fork
+from ringleader._internal.mutex import interrupt_safe
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 __all__ = ["Lock", "cached_property"]
 
 #: Held by the thread that forks. It guards the two below.
-_forking = RLock()
+_forking = interrupt_safe(RLock())
 _locks: dict[ref[Lock], None] = {}  # oldest first; a lock that is freed leaves at any time
 _taken: list[Lock] = []
 
@@ -38,7 +39,7 @@ class Lock:
             _locks[ref(self, _locks.pop)] = None
 
     def _renew(self) -> None:
-        self._lock = allocate_lock()
+        self._lock = interrupt_safe(allocate_lock())
         self._is_wanted = False
 
     # Properties, so that `with` calls C. Ctrl-C in a Python method could leave the lock held.
@@ -87,7 +88,7 @@ def _in_parent() -> None:
 
 def _in_child() -> None:
     global _forking
-    _forking = RLock()
+    _forking = interrupt_safe(RLock())
     _taken.clear()
     for lock in _living():
         lock._renew()

@@ -529,7 +529,8 @@ def interrupted(call, step):
         code = frame.f_code
         is_ours = f"{os.sep}storage{os.sep}" in code.co_filename and code.co_filename != __file__
         # Python ignores an exception in a finalizer, or in a generator that is being closed.
-        is_ignored = code is freeing.close.__code__ or code.co_flags & inspect.CO_GENERATOR
+        is_finalizer = code is freeing.close.__code__ or code.co_name == "__del__"
+        is_ignored = is_finalizer or code.co_flags & inspect.CO_GENERATOR
         is_step = event in ("call", "c_return") and not is_ignored
         if is_step and (is_ours or code.co_name in ("sync", "unlock")) and next(steps) == step:
             raise KeyboardInterrupt

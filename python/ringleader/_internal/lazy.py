@@ -11,6 +11,7 @@ import time
 from _thread import RLock, get_ident  # `threading` is slow to import
 
 from ringleader._internal.after_fork import call_around_fork
+from ringleader._internal.mutex import interrupt_safe
 from ringleader.errors import MissingExtra
 
 TYPE_CHECKING = False  # importing `typing` would take longer than all of `import ringleader`
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 #: Held by the thread that forks. An import passes it, but does not hold it: a thread that waits for
 #: it may have the lock of a module, which that import could need.
-_gate = RLock()
+_gate = interrupt_safe(RLock())
 _importers: list[int] = []  # a thread for each import that is under way
 
 
@@ -55,7 +56,7 @@ def _before_fork() -> None:
 
 def _in_child() -> None:
     global _gate
-    _gate = RLock()
+    _gate = interrupt_safe(RLock())
     _importers[:] = [thread for thread in _importers if thread == get_ident()]
 
 

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, final
 
 from ringleader._internal import descriptors
+from ringleader._internal.mutex import interrupt_safe
 from ringleader.errors import MisuseError
 
 if TYPE_CHECKING:
@@ -56,8 +57,9 @@ class Writer:
     def __init__(self, lanes: int = 1) -> None:
         if not 1 <= lanes <= _LANES_MAX:
             raise ValueError(f"{lanes} lanes: not in 1 ... {_LANES_MAX}")
-        self._lock = threading.Lock()
-        self._lanes = [_Lane(self._lock) for _ in range(lanes)]
+        lock = threading.Lock()
+        self._lock = interrupt_safe(lock)
+        self._lanes = [_Lane(lock) for _ in range(lanes)]
         self._done: list[tuple[int, int, int]] = []
         self._pending = 0
         self._ends = False

@@ -36,6 +36,7 @@ from typing import NamedTuple
 
 from ringleader._internal import descriptors
 from ringleader._internal.inheritance import keep_from_children
+from ringleader._internal.mutex import interrupt_safe
 from ringleader.errors import MisuseError, StorageError
 from ringleader.kernels import writer
 from ringleader.limits import DURABLE_LOG_AHEAD_BYTES, DURABLE_LOG_SMALL_BYTES, WAL_FILE_BYTES
@@ -54,7 +55,7 @@ _BLOCK_BYTES: int = writer.BLOCK_BYTES
 _BINARY = getattr(os, "O_BINARY", 0)
 _DIRECT = getattr(os, "O_DIRECT", 0)
 #: Without `os.pread`, threads that read one file share its position.
-_seeking = threading.Lock()
+_seeking = interrupt_safe(threading.Lock())
 
 #: Advice by errno.
 _ADVICE = {
@@ -135,7 +136,7 @@ class FileReader:
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     def __del__(self) -> None:
-        if self._fd >= 0:
+        if getattr(self, "_fd", -1) >= 0:  # an interrupt may have come before `__init__` set it
             freeing.close(self._fd)
 
 
@@ -881,9 +882,10 @@ _locks: weakref.WeakValueDictionary[tuple[int, int], _Lock] = weakref.WeakValueD
 class _Lock:
     """Locks a file until `close`, or until this process ends, whatever its children do."""
 
+    _fd = -1
+
     def __init__(self, path: Path, advice: Advice) -> None:
         self._pid = os.getpid()
-        self._fd = -1
         try:
             self._fd = os.open(path, os.O_RDWR | os.O_CREAT | _BINARY, durable.FILE_MODE)
         except OSError as error:

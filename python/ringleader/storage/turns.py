@@ -15,6 +15,8 @@ import threading
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
+from ringleader._internal.mutex import interrupt_safe
+
 _Request = TypeVar("_Request")
 _Result = TypeVar("_Result")
 
@@ -29,7 +31,7 @@ class Turn(Generic[_Request]):
     __slots__ = ("gate", "is_open", "requests")
 
     def __init__(self, is_open: bool) -> None:
-        self.gate = threading.Lock()
+        self.gate = interrupt_safe(threading.Lock())
         self.is_open = is_open
         self.requests: list[_Request] = []
 
@@ -43,8 +45,8 @@ class Turns(Generic[_Request]):
     """
 
     def __init__(self) -> None:
-        self.lock = threading.RLock()
-        self.exclusive = threading.RLock()
+        self.lock = interrupt_safe(threading.RLock())
+        self.exclusive = interrupt_safe(threading.RLock())
         self._last: Turn[_Request] = Turn(False)
         #: The threads that are in line, as leaders or followers.
         self._threads: dict[int, None] = {}

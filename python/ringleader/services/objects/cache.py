@@ -21,6 +21,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
+from ringleader._internal.mutex import interrupt_safe
 from ringleader.limits import (
     OBJECT_CACHE_BYTES,
     OBJECT_CACHE_ENTRY_BYTES,
@@ -117,7 +118,7 @@ class Cache:
         self.costs: dict[tuple[str, str], Cost] = {}
         self.damage: dict[tuple[ObjectKey, str], Damage] = {}
         #: Guards `memory` and what follows. Nobody waits or frees an entry while holding it.
-        self._lock = threading.RLock()
+        self._lock = interrupt_safe(threading.RLock())
         self._objects: OrderedDict[ObjectKey, _Entries] = OrderedDict()
         self._oversized: _Oversized | None = None
         #: The call whose turn it is, and then those that wait. No queue is empty.

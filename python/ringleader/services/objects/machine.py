@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from ringleader._internal import features
+from ringleader._internal.mutex import interrupt_safe
 from ringleader.errors import ArgumentError, FormatError
 from ringleader.limits import OBJECT_QUICK_BYTES, OBJECT_QUICK_ROWS, OBJECT_RUN_CALLS_MAX
 from ringleader.runtime.base.callbacks import ignore
@@ -115,7 +116,7 @@ class ObjectMachine(ReplicaMachine):
         self.is_admitted = False
         self.level = level
         self._readers: Readers | None = None
-        self.lock = threading.RLock()
+        self.lock = interrupt_safe(threading.RLock())
         self.sessions: SessionTable[bytes] = SessionTable() if sessions is None else sessions
         self.index = 0
         self.upgraded_index = self.converted_index = 0

@@ -21,6 +21,7 @@ from typing import Any, cast
 
 from ringleader import limits
 from ringleader._internal.greenlets import LoopThread
+from ringleader._internal.mutex import interrupt_safe
 from ringleader._internal.threads import block_sigpipe
 from ringleader.errors import FormatError, Unavailable
 from ringleader.kernels import hashing
@@ -186,7 +187,7 @@ class RemoteDispatcher(Dispatcher):
         self._ids = count()
         self._posted: deque[Callable[[], None]] = deque()
         self._thread: LoopThread | None = None
-        self._starting = threading.RLock()
+        self._starting = interrupt_safe(threading.RLock())
         self._closing = asyncio.Event()
         self._is_closing = self._is_flush_due = self._has_flush_timer = False
 
