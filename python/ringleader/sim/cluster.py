@@ -20,6 +20,7 @@ from ringleader.sim.nemesis import Decision, Nemesis, schedule
 from ringleader.sim.outage import BLOCK_BYTES_MAX, Outage
 from ringleader.sim.paced import PacedMachine, SimPacer
 from ringleader.sim.profiles import Faults, Profile
+from ringleader.sim.user_paced import PacedUserMachine, UserMachine, UserPacer, has_paced_methods
 from ringleader.sim.workload import KeyValue, Scenario, Undecided, Workload
 from ringleader.sim.world import SimNode, World
 from ringleader.sim.wrappers import SimMachine, SimTransport
@@ -105,8 +106,16 @@ class Cluster(World):
 
     def new_machine(self, node: SimNode) -> SimMachine:
         """Create the scenario's state machine for `node`, wrapped for checks and crashes."""
-        wrapper = PacedMachine if self._is_paced else SimMachine
-        return wrapper(node, self.scenario.machine(self, node.id), self.executed)
+        inner = self.scenario.machine(self, node.id)
+        wrapper: type[SimMachine] = PacedMachine if self._is_paced else SimMachine
+        if isinstance(inner, UserMachine) and has_paced_methods(inner.machine):
+            wrapper = PacedUserMachine
+        return wrapper(node, inner, self.executed)
+
+    def _new_pacer(self, node: SimNode) -> SimPacer | None:
+        if isinstance(node.machine, PacedUserMachine):
+            return UserPacer(node)
+        return SimPacer(node) if self._is_paced else None
 
     def new_driver(self, node: SimNode) -> Driver:
         """Attach a starting node to the network, and create the driver of its core."""
@@ -123,7 +132,7 @@ class Cluster(World):
             SimTransport(node),
             None if node.is_witness else node.machine,
             keep_entries=self.keep_entries,
-            pacer=SimPacer(node) if self._is_paced else None,
+            pacer=self._new_pacer(node),
             strict_callbacks=True,
         )
 

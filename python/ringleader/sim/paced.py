@@ -71,7 +71,7 @@ class SimPacer:
             self.node.run(lambda _: call(), None)
 
 
-class _SimCut:
+class SimCut:
     """A point-in-time snapshot that is read in about `_PIECES` pieces."""
 
     def __init__(self, data: bytes) -> None:
@@ -101,7 +101,7 @@ class PacedMachine(SimMachine):
     def cut(self) -> Cut:
         """Return a point-in-time snapshot that the driver reads in pieces."""
         self.check_whole("takes a snapshot of")
-        return _SimCut(self.snapshot())
+        return SimCut(self.snapshot())
 
     def restoring(self, source: SnapshotSource) -> Iterator[None]:
         """Restore the machine from a snapshot, and yield after reading each piece."""

@@ -2,19 +2,22 @@
 
 No group is simulated here. One machine applies a list of commands, and its results and states are
 the values that are compared. Halfway, it is restored from the snapshot of the first process.
+A machine that has `cut` and `restoring` uses them for that, and `applying` gets lone commands.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from random import Random
 from typing import Any
 
 from ringleader.consensus.log import Log
-from ringleader.consensus.ready import BytesSource
+from ringleader.consensus.pacing import paced
 from ringleader.sim.hash_seeds import Step
+from ringleader.sim.user_paced import read_all, restore_in_steps
 
 #: Batches of commands for each seed. They hold about 1,000 commands, and a run answers about 600.
 BATCHES = 250
@@ -64,16 +67,28 @@ class Replay:
         def apply(batch: list[bytes]) -> object:
             first = len(commands) - len(batch) + 1
             log.append(1, batch)
+            if len(batch) == 1 and (steps := paced(machine).applying(first, batch[0])) is not None:
+                return _result_of(steps)
             results = list(machine.apply(log.entries(first, first + len(batch))))
             return results[0] if len(results) == 1 else results
 
         def state() -> object:
             return machine.snapshot() if self.of_state is None else self.of_state(machine)
 
-        def restore() -> None:
-            snapshot = snapshots.setdefault(seed, bytes(machine.snapshot()))
+        def snapshot(later: list[bytes]) -> bytes:
+            own = paced(machine)
+            if not own.takes_snapshots or (cut := own.cut()) is None:
+                return bytes(machine.snapshot())
+            with closing(cut):
+                rest = Log(log.last, 1)
+                rest.append(1, later)
+                machine.apply(rest.entries(rest.first, rest.last + 1))
+                return read_all(cut)
+
+        def restore(later: list[bytes]) -> None:
+            data = snapshots.setdefault(seed, snapshot(later))
             start()
-            machine.restore(BytesSource(snapshot))
+            _result_of(restore_in_steps(machine, data))
 
         name = "snapshot()" if self.of_state is None else "the state"
         yield Step(seed, "a new machine", start)
@@ -85,7 +100,17 @@ class Replay:
             if number < SINGLE_BATCHES or number % SINGLE_BATCHES == 0:
                 yield Step(seed, f"{name} after {listed}", state)
             if number == BATCHES // 2:
-                yield Step(seed, f"restore() after {listed}", restore)
+                later = self.batches[seed][number]
+                yield Step(seed, f"restore() after {listed}", partial(restore, later))
+
+
+def _result_of(steps: Iterator[None]) -> object:
+    """Run all steps of a job, and return its result."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as stop:
+            return stop.value
 
 
 def _listed(commands: Sequence[bytes]) -> str:

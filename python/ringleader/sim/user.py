@@ -17,9 +17,13 @@ invariants, and these:
     5   The machine is deterministic. A command gives the same result on every node, also after a
         restart or a restore from a snapshot. All states are equal at the end. Results and states
         are also equal in processes with different hash seeds (`sim.hash_seeds`).
-    14  `apply`, `snapshot` and `restore` never raise. `apply` returns one result per command.
+        A `cut` restores the state of its moment, although it is read after later commands.
+    14  No method of the machine raises. `apply` returns one result per command.
     16  `invariant(machine)` holds on every node after each batch of commands, after each restore,
         and whenever a linearizable read may be served.
+
+A machine that has `cut`, `restoring` or `applying` gets a pacer, and these methods are called as on
+`AsyncDriver`. `applying` also gets a quarter of the small entries.
 
 If a machine gives the same wrong answer on all nodes, only `invariant` can detect it.
 """
@@ -32,14 +36,17 @@ from random import Random
 from typing import Any, Generic, TypeVar
 
 from ringleader.consensus.driver import StateMachine
+from ringleader.consensus.interface import Results
 from ringleader.consensus.log import Entries, Log
 from ringleader.consensus.membership import NodeId
+from ringleader.consensus.ready import BytesSource
 from ringleader.errors import InvariantViolation, SettingError
 from ringleader.sim import replay
 from ringleader.sim.commands import USER_COMMAND
 from ringleader.sim.hash_seeds import HashSeedComparison, compare
 from ringleader.sim.linearizability import Operation
 from ringleader.sim.runner import Failure, Report, Settings, Total, run_many, shrink
+from ringleader.sim.user_paced import restore_in_steps
 from ringleader.sim.workload import Client, Workload
 from ringleader.sim.world import SimNode, World
 from ringleader.sim.wrappers import HostedMachine, ScenarioMachine
@@ -77,6 +84,10 @@ class _UserScenario(Generic[M]):
         """Return "", because the history of a user's commands needs no check at the end."""
         return ""  # the log orders the commands, and reads are checked at the time they are served
 
+    def state(self, machine: M) -> object:
+        """Return the value that must be equal on all nodes, which by default is a snapshot."""
+        return machine.snapshot() if self.of_state is None else self.of_state(machine)
+
     def check_invariant(self, cluster: World, node: NodeId, machine: M, when: str) -> None:
         """Report a violation if the user's invariant raises or returns False on `machine`. `when`
         names the moment in the message."""
@@ -113,6 +124,11 @@ class _CheckedMachine(HostedMachine[M]):
             payload = bytes(entries[index]) if control else commands[index][USER_COMMAND.size :]
             log.append(entries.term(index), [payload], control=control)
         results = self.machine.apply(log.entries(entries.first, entries.last + 1))
+        self.check_results(items, results)
+        return list(results)
+
+    def check_results(self, items: Sequence[tuple[int, bytes]], results: Results) -> None:
+        """Check that the results of commands equal those of the first node, and the invariant."""
         checker = self.cluster.checker
         if len(results) != len(items):
             checker.violate(
@@ -127,15 +143,27 @@ class _CheckedMachine(HostedMachine[M]):
                     f"entry {index}, {command[USER_COMMAND.size :]!r}, gives {result!r} here, "
                     f"and gave {known[0]!r} on the first node",
                 )
-        self.user.check_invariant(
-            self.cluster, self.node, self.machine, f"after entry {entries.last}"
-        )
-        return list(results)
+        when = f"after entry {self.index}"
+        self.user.check_invariant(self.cluster, self.node, self.machine, when)
+
+    def check_cut(self, index: int, snapshot: bytes, cut: bytes) -> None:
+        """Check that a cut restores the same state as a snapshot of the same moment."""
+        expected, found = self.user.make(), self.user.make()
+        expected.restore(BytesSource(snapshot))
+        for _ in restore_in_steps(found, cut):
+            pass
+        if self.user.state(found) != self.user.state(expected):
+            self.cluster.checker.violate(
+                5,
+                self.node,
+                f"the cut at entry {index}, which was read after entry {self.index}, restores "
+                "another state than snapshot() and restore() do. Later commands must not change "
+                "what a cut holds, and `restoring` must act as `restore` does",
+            )
 
     def state(self) -> object:
         """Return the value that must be equal on all nodes, which by default is a snapshot."""
-        of_state = self.user.of_state
-        return self.machine.snapshot() if of_state is None else of_state(self.machine)
+        return self.user.state(self.machine)
 
     def check_restored(self) -> None:
         """Check the user's invariant on the machine that was restored from a snapshot."""

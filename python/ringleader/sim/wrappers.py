@@ -83,15 +83,22 @@ class HostedMachine(Generic[M]):
 
     def snapshot(self) -> bytes:
         """Return the machine's snapshot, behind the simulator's own header and padding."""
-        head = _SNAPSHOT.pack(self.index, self.chain, self.batch)
-        return head + self._padding + self.machine.snapshot()
+        return self.head() + self.machine.snapshot()
+
+    def head(self) -> bytes:
+        """Return the simulator's own header and padding."""
+        return _SNAPSHOT.pack(self.index, self.chain, self.batch) + self._padding
 
     def restore(self, source: SnapshotSource) -> None:
         """Load a snapshot that `snapshot` made, and check the machine."""
+        self.machine.restore(BytesSource(self.restore_head(source)))
+        self.check_restored()
+
+    def restore_head(self, source: SnapshotSource) -> bytes:
+        """Load the header of a snapshot, and return the machine's own bytes."""
         whole = source.read(0, source.total_bytes)
         self.index, self.chain, self.batch = _SNAPSHOT.unpack_from(whole)
-        self.machine.restore(BytesSource(whole[_SNAPSHOT.size + len(self._padding) :]))
-        self.check_restored()
+        return whole[_SNAPSHOT.size + len(self._padding) :]
 
     def check_restored(self) -> None:
         """Check the machine after it has loaded a snapshot."""
