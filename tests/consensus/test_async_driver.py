@@ -119,7 +119,7 @@ def is_read_stale(algorithm, config, seed, clock):
 @pytest.mark.parametrize(("algorithm", "module"), [(Raft, raft), (MultiPaxos, paxos)])
 def test_a_pause_of_the_followers_does_not_shorten_their_promise(algorithm, module, monkeypatch):
     clock = [0]
-    monkeypatch.setattr(aio, "monotonic", lambda: clock[0])
+    monkeypatch.setattr(aio, "elapsed_s", lambda: clock[0])
 
     async def main():
         config = module.Config(lease=True)
@@ -129,6 +129,42 @@ def test_a_pause_of_the_followers_does_not_shorten_their_promise(algorithm, modu
 
 
 @pytest.mark.ci
+@pytest.mark.parametrize("algorithm", [Raft, MultiPaxos])
+def test_a_pause_of_all_nodes_costs_no_election_but_a_dead_leader_does(algorithm, monkeypatch):
+    now_s = 0
+    monkeypatch.setattr(aio, "elapsed_s", lambda: now_s)
+
+    def run(drivers, ticks, step=1):
+        nonlocal now_s
+        for _ in range(ticks):
+            now_s += step
+            for driver in drivers.values():
+                driver.wake()
+            sent.extend(network)
+            while network:
+                if (message := network.popleft()).to in drivers:
+                    drivers[message.to].receive(message)
+        return [it.core for it in drivers.values() if it.core.role == "leader"]
+
+    async def main():
+        drivers = {}
+        for id in 1, 2, 3:
+            core = algorithm(id, (1, 2, 3), seed=id)
+            drivers[id] = aio.AsyncDriver(core, MemoryStorage(), network, Register(), tick_s=1)
+        (leader,) = run(drivers, 60)
+        term = leader.term
+        sent.clear()
+        for _ in range(5):
+            run(drivers, 1, step=100)
+            run(drivers, 2)
+        assert (leader.term, {it.sender for it in sent}) == (term, {leader.id})
+        del drivers[leader.id]
+        assert run(drivers, 3 * leader.config.election_ticks)
+
+    network, sent = Network(), []
+    asyncio.run(main())
+
+
 def test_a_snapshot_is_made_in_pieces_on_another_thread_and_restored(tmp_path):
     async def life(command):
         with Directory(tmp_path) as disk:

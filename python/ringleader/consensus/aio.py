@@ -21,10 +21,14 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
-from time import monotonic
+from time import perf_counter
 from typing import Protocol, runtime_checkable
 
+from ringleader._internal.clock import elapsed_s
 from ringleader.consensus._loop_pacer import LoopPacer
+from ringleader.consensus._slices import Slicer
+from ringleader.consensus.constants import LEADER
+from ringleader.consensus.core import CoreBase
 from ringleader.consensus.driver import Driver, Outcome, Storage
 from ringleader.consensus.interface import Core, StateMachine, Transport
 from ringleader.consensus.log import Commands
@@ -62,10 +66,12 @@ class AsyncDriver(Driver):
 
     Create it in a coroutine, and await `run`. The transport stays yours: pass each message that
     arrives to `receive`. The driver reports the ticks that have elapsed before it takes any message
-    or request, as leases require.
+    or request, as leases require. A follower does not count its own pause, as during a slow
+    command, as the silence of its leader.
 
     A machine that has `cut`, `restoring` or `applying` gets a pacer; see `consensus.pacing`. Its
-    entries are then applied in small slices. Any other machine gets them in whole batches.
+    entries are then applied in slices, which grow while they take only about a millisecond. Any
+    other machine gets them in whole batches.
 
     Args:
         tick_s: the length of a tick, in seconds. It must be the same on all nodes.
@@ -100,7 +106,7 @@ class AsyncDriver(Driver):
         self._loop_pacer: LoopPacer | None = None
         if any(_defines(machine, name) for name in ("cut", "restoring", "applying")):
             thread = ThreadPoolExecutor(1, "ringleader-snapshots")
-            self._loop_pacer = LoopPacer(self._loop, self._work, lambda: None, monotonic, thread)
+            self._loop_pacer = LoopPacer(self._loop, self._work, lambda: None, perf_counter, thread)
         if _defines(machine, "cut") and not hasattr(storage, "save_pieces"):
             warnings.warn(
                 f"{type(machine).__name__}.cut will never be called, because "
@@ -122,8 +128,9 @@ class AsyncDriver(Driver):
             on_leader=on_leader,
             on_members=on_members,
         )
+        self._slicer = Slicer(perf_counter)
         # The loop's own clock will not do: uvloop reads it only once in each iteration.
-        self._began_s = monotonic()
+        self._began_s = elapsed_s()
         self._ticks = 0
 
     async def run(self) -> None:
@@ -155,7 +162,7 @@ class AsyncDriver(Driver):
                 self.pump()
                 if wal is not None and self.failed is None:
                     wal.mark()
-                await asyncio.sleep(self._tick_s - (monotonic() - self._began_s) % self._tick_s)
+                await asyncio.sleep(self._tick_s - (elapsed_s() - self._began_s) % self._tick_s)
         if self.failed is not self._closed_with:
             raise self.failed
 
@@ -167,9 +174,11 @@ class AsyncDriver(Driver):
 
     def wake(self) -> None:
         """Report the ticks that have elapsed. Every message and every request does this first."""
-        elapsed = int((monotonic() - self._began_s) / self._tick_s) - self._ticks
+        elapsed = int((elapsed_s() - self._began_s) / self._tick_s) - self._ticks
         if elapsed > 0 and self.failed is None:
             self._ticks += elapsed
+            if isinstance(core := self.core, CoreBase) and core.role_number != LEADER:
+                core.timers.excuse_pause(elapsed)
             super().tick(elapsed)
 
     def tick(self, count: int = 1) -> None:

@@ -82,6 +82,7 @@ cdef class Driver:
     cdef int64_t _applied_term
     cdef bint _terms_stay
     cdef object _pacer
+    cdef public object _slicer
     cdef bint _resumes
     cdef int64_t _apply_until
     cdef object _feed

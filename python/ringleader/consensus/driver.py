@@ -338,6 +338,8 @@ class Driver:
         self._resumes = False
         #: With a pacer: the last entry that the core has handed over for applying.
         self._apply_until = 0
+        #: A `Slicer` that chooses the slices, or None if they are fixed. `AsyncDriver` sets it.
+        self._slicer: Any = None
         self._feed: CutFeed | None = None
         #: The rest of the restore of `_held[0].snapshot`.
         self._slices: Iterator[None] | None = None
@@ -872,6 +874,9 @@ class Driver:
                     else:
                         end = index
                     break
+            elif self._slicer is not None:
+                self._slicer.apply(log, first, self._apply_until + 1, self._apply_chosen)
+                return
             if self._steps is None:
                 self._apply(log._c_entries(first, end, APPLY_SLICE_BYTES))
                 return
@@ -884,6 +889,10 @@ class Driver:
             self._applied(log._c_entries(first, first + 1, APPLY_SLICE_BYTES), [stop.value])
         else:
             self.replay_s += self._now_s() - began_s
+
+    def _apply_chosen(self, entries: Entries) -> None:
+        """Act as `_apply`, which is no Python object if compiled."""
+        self._apply(entries)
 
     def _paced(self) -> PacedMachine:
         """Return the optional members of the machine, which the caller may have replaced."""

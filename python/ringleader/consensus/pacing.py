@@ -46,7 +46,8 @@ class PacedMachine:
 
     @property
     def has_costly_entries(self) -> bool:
-        """Whether a small entry can take long too, so that `applying` gets every entry."""
+        """Whether a small entry can take long too, so that `applying` gets every entry, and the
+        slices of `AsyncDriver` never grow."""
         return False
 
     @property

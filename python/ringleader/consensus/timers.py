@@ -149,6 +149,15 @@ class Timers:
         """Do not count `ticks` toward the running election timeout."""
         self.deadline += ticks
 
+    def excuse_pause(self, ticks: int) -> None:
+        """Let `ticks` for which this process stood still count as one missed heartbeat at most.
+
+        Call this on a node that does not lead, before it gets those ticks. Its leader's heartbeats
+        have waited in its sockets. A node that pauses all the time still campaigns in the end.
+        """
+        if ticks > self._heartbeat_ticks:
+            self.deadline += ticks - self._heartbeat_ticks
+
     def quiesced_timeout(self) -> int:
         """The running election timeout without slack, for a follower that quiesces."""
         # The election may have been postponed, which must not last.

@@ -102,6 +102,9 @@ REPLICAS_WAITING_S_MAX: Final = 0.25
 #: One slice of a backlog of committed entries. A single entry may be larger.
 APPLY_SLICE_BYTES: Final = 2**16
 APPLY_SLICE_ENTRIES: Final = 16
+#: On `AsyncDriver`, slices grow by at most this factor at a time, until one takes this long.
+APPLY_SLICE_GROWTH: Final = 32
+APPLY_SLICE_S: Final = 0.001
 #: Beyond this backlog a replica applies as much as it takes in, even if the turn has no time left.
 APPLY_BACKLOG_BYTES_MAX: Final = 2**26
 #: A snapshot file has one checksum per page of this size.

@@ -18,11 +18,11 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import AbstractContextManager
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
 from ringleader._internal.cgroup import machine_memory_bytes, read_limits
+from ringleader._internal.clock import elapsed_s
 from ringleader.consensus.driver import Driver
 from ringleader.limits import (
     CLIENT_BACKLOG_MAX,
@@ -38,7 +38,6 @@ from ringleader.runtime.net.listener import Listener
 from ringleader.storage import directory
 
 _T = TypeVar("_T")
-_BOOTTIME: Final = getattr(time, "CLOCK_BOOTTIME", None)
 
 
 class LogSizes(NamedTuple):
@@ -73,9 +72,7 @@ class Host:
     has_signals = True
 
     def __init__(self) -> None:
-        self.now_s: Callable[[], float] = (
-            time.monotonic if _BOOTTIME is None else partial(time.clock_gettime, _BOOTTIME)
-        )
+        self.now_s: Callable[[], float] = elapsed_s
         self.monotonic_s: Callable[[], float] = time.monotonic
         self.budget_s: Callable[[], float] = time.perf_counter
         self.cpu_s: Callable[[], float] = time.thread_time

@@ -40,12 +40,7 @@ class ElectionGrace:
         self._allow_for_busy_disk(count)
 
     def _allow_for_stall(self, count: int) -> None:
-        """Postpone the followers' elections after this node was stalled for `count` ticks.
-
-        During the stall, heartbeats waited in the node's sockets. So however long the process stood
-        still, that counts as one missed heartbeat at most. A node that stalls all the time still
-        campaigns in the end.
-        """
+        """Postpone the followers' elections after this node was stalled for `count` ticks."""
         for replica in self._groups.values():
             core = replica.core
             if count <= core.config.heartbeat_ticks:
@@ -54,7 +49,7 @@ class ElectionGrace:
                 replica.allow_for_stall(count, self._tick_s)
             is_awake = replica.driver.on_wake is None  # `Quiescer` does the same for quiesced ones
             if is_awake and not replica.leads:
-                core.timers.delay_election(count - core.config.heartbeat_ticks)
+                core.timers.excuse_pause(count)
                 # The core would learn of the stall from a late timer, and excuse its disk.
                 if count > core.config.election_ticks and core.deadline > core.now + count:
                     replica.stall = range(core.now, core.now + count)
