@@ -459,7 +459,9 @@ class Member(Generic[T]):
     def ready(self) -> bool:
         """Whether this member has caught up, reaches the leaders, and has no diverged replica.
 
-        A member that joins is ready only once it has the replicas that are planned for it.
+        A member that joins is ready only once it has the replicas that are planned for it. In a new
+        cluster, no member is ready until all founding members have started. So do not start them
+        one after the other: a StatefulSet of Kubernetes needs `podManagementPolicy: Parallel`.
         """
         return self._calls.is_open and self._service.ready.is_set() and not self._hang()
 

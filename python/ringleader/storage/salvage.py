@@ -50,9 +50,10 @@ class Loss:
         missing: the indices that the log had and the result lacks, as ranges. If a compaction was
             lost, they include compacted entries.
         is_end_known: if false, the last changes are lost, so the log may have had more entries.
-        is_confirmed: whether intact records show that the log had the saved entries in the end. If
-            false, they are intact, but a lost change may have dropped or replaced them, or their
-            append may never have returned.
+        is_confirmed: whether intact records show that the saved entries were appended, and never
+            truncated or replaced. If false, they are intact, but a lost change may have done that,
+            or their append may never have returned. It says nothing about compactions: if the
+            record of one is lost, its entries are saved too, and can be confirmed.
         runs: all runs of entries that can be saved, in ascending order. To get one of them, pass
             its `stop` as the argument `before`.
         reasons: a sentence for each damage, with its file and place.
