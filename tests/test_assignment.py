@@ -244,10 +244,10 @@ def test_a_damaged_partition_moves_no_other_and_leaves_all_ready(fleet):
     assert sum(fleet.run(3)) == 64
 
 
-@pytest.mark.parametrize(("count", "share"), [(64, 11), (5, 0)])
-def test_a_new_worker_whose_first_partition_is_damaged_becomes_ready(seed, count, share):
+@pytest.mark.parametrize(("count", "workers", "share"), [(64, 4, 11), (5, 4, 0), (3, 1, 0)])
+def test_a_new_worker_whose_first_partition_is_damaged_becomes_ready(seed, count, workers, share):
     model = Model(count, seed)
-    model.start(*names(4))
+    model.start(*names(workers))
     model.run(10)
     model.damaged = set(rules.surplus(*with_a_new_worker(model), "new", 1))
     model.start("new")
@@ -283,6 +283,29 @@ def test_two_workers_that_have_fallen_sick_keep_their_shares_and_no_more(fleet):
     fleet.kill("w0")
     assert sum(fleet.run(30)) >= 62
     assert {name: fleet.workers[name].served for name in had} == had
+
+
+def test_a_new_worker_gets_what_the_only_one_that_serves_can_no_longer_load(seed):
+    model = Model(16, seed)
+    model.start("old")
+    model.run(10)
+    model.workers["old"].outcome = lambda _: "fails"
+    model.damaged = set(range(16))
+    model.start("new")
+    assert model.run(30) == [0, 14]
+    model.damaged = set()
+    assert (model.run(30), model.ready("new")) == ([8, 8], True)
+
+
+def test_a_spare_worker_gets_what_the_only_one_that_serves_can_no_longer_load(seed):
+    model = Model(2, seed)
+    model.start("heavy", weight=3.0)
+    model.start("light", weight=2.0)
+    model.start("spare")
+    assert model.run(10) == [0, 1, 1]
+    model.workers["heavy"].outcome = lambda _: "fails"
+    model.kill("light")
+    assert (model.run(10), model.releases) == ([1, 1], [])
 
 
 def test_a_worker_that_does_not_release_keeps_nobody_from_the_others(fleet):

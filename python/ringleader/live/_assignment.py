@@ -118,17 +118,19 @@ def passed_on(
     """Let other workers try partitions that this one has failed to load.
 
     After its first failure, a partition goes to the least loaded one. It then goes round in the
-    order of the names, so that two sick workers cannot keep it between them.
+    order of the names, so that two sick workers cannot keep it between them. The round includes
+    the workers that have nothing to load, because all that serve may be unable to load more.
     """
     others = receivers(assignment, but=name)
-    following = next((other for other in others if other > name), others[0] if others else name)
+    idle = assignment.shares.keys() - assignment.proposed().values() - assignment.leaving
+    in_turn = sorted(idle.union(others), key=lambda other: (other < name, other))
     retries, first = dict(assignment.retries), []
     for partition in failed:
         if partition not in retries:
             retries[partition] = Retry(name, 1)
             first.append(partition)
-        elif others:
-            retries[partition] = Retry(following, retries[partition].failures + 1)
+        elif in_turn:
+            retries[partition] = Retry(in_turn[0], retries[partition].failures + 1)
     return _spread(assignment._replace(retries=retries), weights, others or [name], [], first)
 
 
