@@ -193,7 +193,7 @@ def test_shares_follow_the_weights(seed):
     model = Model(150, seed)
     for name, weight in (("a", 0.5), ("b", 1.0), ("c", 2.0), ("d", 4.0)):
         model.start(name, weight=weight)
-        model.run(10)
+        model.run(20)
     assert model.run(1) == [10, 20, 40, 80]
     model.kill("d")
     assert model.run(10) == [21, 43, 86]
