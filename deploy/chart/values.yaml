@@ -8,7 +8,8 @@ image: ""
 # The Secrets with which Kubernetes logs in to the image's registry, such as [{name: registry}].
 imagePullSecrets: []
 
-# The number of pods. Before you lower it, run `ringleader cluster remove`.
+# The number of pods. A new cluster has one shard, or one for each pod if there are more than three.
+# Before you lower it, run `ringleader cluster remove`.
 size: 3
 # For a trial, the pods may share a machine, and they request almost no CPU and memory.
 # The loss of that machine can then lose all data.

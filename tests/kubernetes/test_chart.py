@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
@@ -138,6 +140,61 @@ def test_a_render_has_no_credentials_and_equals_the_last_one() -> None:
     objects = render({})
     assert "Secret/no" not in objects
     assert render({}) == objects
+
+
+def installed(size: int, existing: dict[str, Any] | None, folder: Path) -> dict[str, Any]:
+    """Return the StatefulSet that Helm makes if Kubernetes has this one already, or none."""
+    path = "/apis/apps/v1/namespaces/shop/statefulsets"
+    groups = [
+        {"name": it, "versions": [{"groupVersion": f"{it}/v1", "version": "v1"}]}
+        for it in ("apps", "policy")
+    ]
+    pages = {
+        "/version": {"major": "1", "minor": "34", "gitVersion": "v1.34.0"},
+        "/api": {"versions": ["v1"]},
+        "/apis": {"groups": groups},
+        path: {"apiVersion": "apps/v1", "kind": "StatefulSetList", "items": []},
+        f"{path}/no": existing,
+    }
+    for at, kind in (
+        ("/api/v1", "Service"),
+        ("/apis/apps/v1", "StatefulSet"),
+        ("/apis/policy/v1", "PodDisruptionBudget"),
+    ):
+        pages[at] = {"resources": [{"name": f"{kind.lower()}s", "kind": kind, "namespaced": True}]}
+
+    class Api(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            page = pages.get(self.path.partition("?")[0])
+            self.send_response(200 if page else 404)
+            self.send_header("Content-Type", "application/json")
+            self.end_headers()
+            self.wfile.write(json.dumps(page).encode() if page else b"")
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Api) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        command = [HELM, "template", "no", CHART, "--namespace", "shop", "--dry-run=server"]
+        command += ["--disable-openapi-validation", "--take-ownership"]
+        command += ["--kube-apiserver", f"http://127.0.0.1:{server.server_port}"]
+        command += ["--set", f"image=ringleader:1,existingSecret=own,size={size}"]
+        (config := folder / "config").touch(0o600)
+        try:
+            text = subprocess.check_output([*command, "--kubeconfig", config], encoding="utf-8")
+        finally:
+            server.shutdown()
+    return deploy.by_name(text)["StatefulSet/no"]
+
+
+def test_a_large_installation_has_a_shard_for_each_pod_and_scaling_restarts_no_pod(
+    tmp_path: Path,
+) -> None:
+    for size, shards in (3, None), (5, "5"):
+        first = installed(size, None, tmp_path)
+        pod = first["spec"]["template"]
+        variables = {it["name"]: it.get("value") for it in pod["spec"]["containers"][0]["env"]}
+        assert variables.get("RINGLEADER_SHARDS") == shards
+        assert installed(7, first, tmp_path)["spec"]["template"] == pod
+    assert "RINGLEADER_SHARDS" not in template({"size": 5}).stdout
 
 
 def test_a_copy_of_the_chart_renders(tmp_path: Path) -> None:

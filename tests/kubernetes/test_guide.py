@@ -186,7 +186,7 @@ def test_a_release_outlasts_renders_a_new_password_rollbacks_and_an_upgrade(lab:
 
 
 def test_a_drain_and_scaling_cost_no_error_and_no_lock(reader: Reader) -> None:
-    reader.install()
+    reader.install(env={"RINGLEADER_SHARDS": "4"})  # so that a fourth pod gets a share
     secret = reader.get("secret/ringleader", ".data")
     with clients_of(reader) as clients:
         machine = reader.machine_of("ringleader-1")

@@ -44,6 +44,25 @@ app.kubernetes.io/name: {{ include "ringleader.name" $ }}-size-check
 {{- join "," $peers }}
 {{- end }}
 
+{{/*
+The number of shards of a cluster that was installed with more than three pods, or nothing.
+
+Only three pods create the cluster, and would choose one shard. The number must not follow a later
+`size`, or scaling would restart all pods. So the StatefulSet keeps it in an annotation. A render
+cannot read that, and gets no number; secret.yaml says how `lookup` tells a render from a cluster.
+*/}}
+{{- define "ringleader.shards" -}}
+{{- $isChosen := or .Values.restore (hasKey (.Values.env | default dict) "RINGLEADER_SHARDS") }}
+{{- if not (or $isChosen .Values.class .Values.datacenter.peers) }}
+{{- $found := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "ringleader.name" $) }}
+{{- if $found }}
+{{- dig "metadata" "annotations" "ringleader/shards" "" $found }}
+{{- else if and (gt (int .Values.size) 3) (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}
+{{- .Values.size }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The fields that the node's container shares with the one that waits for a backup. */}}
 {{- define "ringleader.container" -}}
 image: {{ quote .Values.image }}

@@ -63,6 +63,9 @@ spec:
         # These nodes create the cluster. The list stays as it is when you scale.
         - name: RINGLEADER_PEERS
           value: {{ include "ringleader.peers" . | quote }}
+        {{- with include "ringleader.shards" . }}
+        - {name: RINGLEADER_SHARDS, value: {{ quote . }}}
+        {{- end }}
         # Kubernetes 1.35 and newer copy this label from the machine. Otherwise it is empty.
         - name: RINGLEADER_ZONE
           valueFrom:

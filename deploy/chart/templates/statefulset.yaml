@@ -4,6 +4,9 @@ kind: StatefulSet
 metadata:
   name: {{ include "ringleader.name" $ | quote }}
   labels: {{ $label }}
+  {{- with include "ringleader.shards" . }}
+  annotations: {ringleader/shards: {{ quote . }}}
+  {{- end }}
 spec:
   replicas: {{ .Values.size }} # before you lower this, run `ringleader cluster remove`
   serviceName: {{ include "ringleader.name" $ }}-peers
