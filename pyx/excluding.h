@@ -175,7 +175,7 @@ static int rl_has_just(PyObject *exclude, PyObject *names) {
 /* A table's cells `prepared` and `skipping` hold a tuple of pairs: a frozen set of names, and the
  * table without them. There, None stands for the table `own`, which must not refer to itself.
  * Returns a new reference to the table for `exclude`, or else to None. */
-static inline PyObject *rl_prepared_table(PyObject *cell, PyObject *exclude, PyObject *own) {
+RL_INLINE PyObject *rl_prepared_table(PyObject *cell, PyObject *exclude, PyObject *own) {
     PyObject *pairs = rl_cell_take(cell), *table = Py_None;
     if (pairs == NULL) return NULL;
     int fits = 0;

@@ -648,13 +648,14 @@ cdef class PlacerBase:
             return self._nodes_among(<Placer>pinned, key, n, exclude, allow_fewer)
         other = <Placer>pinned
         if exclude is not None:
-            if (<Placer>pinned)._is_lasting(exclude):
+            if type(n) is not int or (self._int_key is not None and PyIndex_Check(key)):
+                other = (<Placer>pinned)._without(exclude)
+            elif (<Placer>pinned)._is_lasting(exclude):
                 other = (<Placer>pinned)._without_lasting(exclude)
             else:
-                if type(n) is int and (self._int_key is None or not PyIndex_Check(key)):
-                    found = (<Placer>pinned)._walk_past(key, PyNumber_AsSsize_t(n, NULL), exclude)
-                    if found is not None:
-                        return found
+                found = (<Placer>pinned)._walk_past(key, PyNumber_AsSsize_t(n, NULL), exclude)
+                if found is not None:
+                    return found
                 other = (<Placer>pinned)._without(exclude)
             if type(other) is not Placer:
                 return self._nodes_among(<Placer>pinned, key, n, exclude, allow_fewer)
