@@ -162,6 +162,19 @@ def test_a_session_logs_each_change_of_its_state_once(relay, cell, path, caplog)
     assert lines() == []
 
 
+@pytest.mark.daily("ours")
+def test_a_session_does_not_reconnect_after_its_close_is_confirmed(hosts, caplog):
+    """The session's thread may see the end of the connection before the closing thread wakes."""
+    with locks.connect(hosts, timeout=LONG_S) as own:
+        session = own._session
+        caplog.set_level(logging.INFO, "ringleader.locks")
+        with closing(session.close()) as steps:
+            with session.transport.mutex:
+                next(steps)
+            wait_until(lambda: session.ended, "the session ends without its caller")
+        assert f"session {session.id:#x}" not in caplog.text
+
+
 @pytest.mark.ci("ours")
 def test_the_gauges_and_the_probe_of_the_manual(hosts, relay, path):
     def gauges():

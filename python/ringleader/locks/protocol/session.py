@@ -410,7 +410,9 @@ class Session:
         log.info("session %#x: %s", self.id, self.trouble)
 
     def connection_lost(self, why: object, outcome: Outcome | None = None) -> None:
-        if self.is_connected:
+        if self.is_closing and not self._calls:  # the server has confirmed the close
+            self.end(SessionLost, "the session is closed")
+        elif self.is_connected:
             self.outcome = outcome or self._outcome_of(why)
             self.connection_failed(self._server, why)
             self._disconnect()
