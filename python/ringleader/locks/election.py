@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from threading import RLock
 from typing import Self, TypeVar
 
+from ringleader._internal.mutex import interrupt_safe
 from ringleader.errors import SessionLost
 from ringleader.locks import options
 from ringleader.locks.client import Cell
@@ -42,7 +43,7 @@ class BaseElection:
     ) -> None:
         checked = options.checked(hosts, timeout, grace, password, tls, user)
         wanted = request(encoded(path, checked.root), data, False, delay, like)
-        self._mutex, self._pid = RLock(), os.getpid()
+        self._mutex, self._pid = interrupt_safe(RLock()), os.getpid()
         self._candidate = Candidate(checked, wanted, self._start)
 
     @property

@@ -22,6 +22,7 @@ from typing import Any, TypeVar, cast
 
 from ringleader._internal import descriptors
 from ringleader._internal.after_fork import call_in_child
+from ringleader._internal.mutex import interrupt_safe
 from ringleader._internal.threads import Pool, block_sigpipe, sigpipe_kills, start_thread
 from ringleader.errors import SessionLost
 from ringleader.limits import CELL_CALLBACK_THREADS_MAX
@@ -61,7 +62,7 @@ def run(mutex: AbstractContextManager[object], steps: Steps[_T]) -> _T:
 
 def start(options: Options, mutex: AbstractContextManager[object] | None = None) -> Session:
     """Begin a session, without waiting for a server."""
-    return _Connector(options, mutex or threading.RLock()).session
+    return _Connector(options, mutex or interrupt_safe(threading.RLock())).session
 
 
 def opened(options: Options, wait_s: float) -> Session:
@@ -152,7 +153,7 @@ class _Connector:
 
     def disown(self) -> None:
         """In the child of a fork: the session stays the parent's, and must not be disturbed."""
-        session, self.mutex = self.session, threading.RLock()
+        session, self.mutex = self.session, interrupt_safe(threading.RLock())
         session.safe_until, session.claims, session.subscribers = 0.0, {}, []
         session.ended = SessionLost, "the session belongs to the parent process: connect after fork"
         self._close_sockets()
