@@ -37,11 +37,12 @@ class Register:
 
 class Pieces:
     def __init__(self, data):
-        self.left, self.threads, self.closes = deque(bytes([it]) for it in data), set(), 0
+        self.left = deque([*(bytes([it]) for it in data), b""])  # a read after the end fails
+        self.threads, self.closes = set(), 0
 
     def read(self):
         self.threads.add(threading.current_thread())
-        return self.left.popleft() if self.left else b""
+        return self.left.popleft()
 
     def close(self):
         self.closes += 1

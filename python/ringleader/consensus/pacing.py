@@ -156,6 +156,7 @@ class CutFeed:
         self._on_error = on_error
         self._stopwatch_s = stopwatch_s
         self._reading = False
+        self._is_exhausted = False
         self._ended = False
 
     def pull(self, take: Take) -> None:
@@ -168,8 +169,11 @@ class CutFeed:
 
     def read(self) -> bytes:
         """Read and time the cut's next piece. The pacer calls this, in any thread."""
+        if self._is_exhausted:  # a pacer that reads several pieces at once meets the end twice
+            return b""
         began_s = self._stopwatch_s()
         piece = self._cut.read()
+        self._is_exhausted = not piece
         self.read_s += self._stopwatch_s() - began_s
         return piece
 
