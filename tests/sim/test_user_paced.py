@@ -154,3 +154,22 @@ def test_the_replay_for_hash_seeds_calls_them_too() -> None:
     for step in replay.Replay(Bank, None, {1: replay.draw(command, 1)})({}):
         step.call()
     assert calls.keys() == {"applying", "restoring", "late reads"}
+
+
+@pytest.mark.parametrize("is_refused_at_once", [False, True])
+def test_the_replay_goes_on_after_a_refused_cut(is_refused_at_once: bool) -> None:
+    class RefusingPieces(Pieces):
+        def read(self) -> bytes:
+            raise SnapshotRefused("not now")
+
+    class Refusing(Bank):
+        def cut(self):
+            if is_refused_at_once:
+                raise SnapshotRefused("not now")
+            return RefusingPieces(self, self.balances)
+
+    def values(machine: type[Bank]) -> list[object]:
+        steps = replay.Replay(machine, None, {1: replay.draw(command, 1)})({})
+        return [step.call() for step in steps]
+
+    assert values(Refusing) == values(Bank)

@@ -8,7 +8,7 @@ A machine that has `cut` and `restoring` uses them for that, and `applying` gets
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -16,6 +16,7 @@ from typing import Any
 
 from ringleader.consensus.log import Log
 from ringleader.consensus.pacing import paced
+from ringleader.errors import SnapshotRefused
 from ringleader.sim.hash_seeds import Step
 from ringleader.sim.user_paced import read_all, restore_in_steps
 
@@ -77,13 +78,15 @@ class Replay:
 
         def snapshot(later: list[bytes]) -> bytes:
             own = paced(machine)
-            if not own.takes_snapshots or (cut := own.cut()) is None:
-                return bytes(machine.snapshot())
-            with closing(cut):
-                rest = Log(log.last, 1)
-                rest.append(1, later)
-                machine.apply(rest.entries(rest.first, rest.last + 1))
-                return read_all(cut)
+            whole = bytes(machine.snapshot())
+            with suppress(SnapshotRefused):
+                if own.takes_snapshots and (cut := own.cut()) is not None:
+                    with closing(cut):
+                        rest = Log(log.last, 1)
+                        rest.append(1, later)
+                        machine.apply(rest.entries(rest.first, rest.last + 1))
+                        return read_all(cut)
+            return whole
 
         def restore(later: list[bytes]) -> None:
             data = snapshots.setdefault(seed, snapshot(later))
