@@ -134,6 +134,7 @@ def test_plan_shows_phases_only_if_asked(run: Run) -> None:
     assert [(int(row[0]), row[2]) for row in rows] == [(it.number, it.action) for it in plan.phases]
     assert rows[1][-2] == str(len(plan.steps[0].transfers))
     assert rows[-1][1] == str(len(plan))
+    assert "nodes refuse" in shown  # a wait for all routers would miss a paused one
     refused = run("plan", "old.toml", "new.toml", "--phases", "--json", "-")
     assert refused.exit_code != 0
     assert "give --json the name of a file" in refused.output

@@ -419,4 +419,4 @@ def _print_phases(phases: Sequence[Phase]) -> None:
     out = console()
     out.print()
     out.print(table)
-    out.print("Run a phase's work, and go on, only when all routers have reached the phase.")
+    out.print("Run a phase's work, and go on, only when all nodes refuse older fencing tokens.")
