@@ -403,7 +403,7 @@ def test_an_asyncio_election_outlives_a_partition(hosts, relay, path):
     in_loop(main())
 
 
-@pytest.mark.daily("ours")
+@pytest.mark.daily("ours-False", "ours-True")
 @pytest.mark.parametrize("is_cancelled", [False, True])
 def test_an_asyncio_leader_whose_loop_ends_steps_down(hosts, path, is_cancelled):
     async def lead(election, leads):
