@@ -309,7 +309,10 @@ def test_pods_start_change_all_addresses_and_scale(engine: Engine) -> None:
         assert [seen[f"ringleader-{it}"]["zone"] for it in range(4)] == [
             f"zone-{it}" for it in "0120"
         ]
-        assert seen["ringleader-3"]["shards"] > 0
+        assert seen["ringleader-3"]["shards"] == 0  # one shard cannot be shared
+        for words in (["split", "--shards", "4"], ["rebalance"]):
+            run(engine.running["ringleader-0"], "ringleader", "cluster", *words)
+        assert nodes(engine)["ringleader-3"]["shards"] > 0
         check_listing(engine, writer.acknowledged)
         writer.check()
 
