@@ -105,7 +105,8 @@ def test_saving_and_restoring_a_million_items_causes_no_election(
         ledger = cluster.client.get(timeout=WAIT_S)
         for first in range(0, ITEMS, 10_000):
             ledger.fill(first, 10_000)
-        wait_for(lambda: len(leaderships(cluster)) == 1, "one leader")
+        # Any other leader would hand over to the preferred one during the test.
+        wait_for(lambda: [it[0] for it in leaderships(cluster)] == ["a"], "the preferred leader")
         [before] = leaderships(cluster)
         restarted, refetched = "abc".replace(before[0], "")
         with cluster.calling(WAIT_S, WAIT_S):
