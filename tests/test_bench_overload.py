@@ -19,7 +19,7 @@ if sys.platform != "linux":
 sys.path.append(str(ROOT))
 
 from bench.overload.clients import ANSWERED, ATTEMPT, OUTCOMES, RETRIES, Clients, Target
-from bench.overload.figures import AFTER_SECONDS, summed_up
+from bench.overload.figures import summed_up
 
 REQUEST = b"x" * 300_000
 GOOD = b"+OK\r\n+OK\r\n"
@@ -75,14 +75,18 @@ def test_no_capacity_is_measured_of_a_server_that_refuses_clients() -> None:
             clients.capacity(1, 0.2)
 
 
-@pytest.mark.parametrize(("last_bad_s", "normal_after_s"), [(6, 0), (9, 3), (21, AFTER_SECONDS)])
+@pytest.mark.parametrize(
+    ("last_bad_s", "after_seconds", "normal_after_s"),
+    [(6, 15, 0), (9, 15, 3), (21, 15, 15), (21, 10, 0)],
+)
 def test_service_is_normal_after_the_last_second_with_retries(
-    last_bad_s: int, normal_after_s: int
+    last_bad_s: int, after_seconds: int, normal_after_s: int
 ) -> None:
     failed = OUTCOMES.index("closed")
     rows = [(second, second + 0.1, 0, ANSWERED) for second in range(22) for _ in range(8)]
     rows += [(second, second + 0.5, 0, failed) for second in range(2, 7) for _ in range(17)]
     rows += [(last_bad_s + 0.5, last_bad_s + 0.6, 0, failed), (last_bad_s + 0.5, 30, 1, ANSWERED)]
-    result = summed_up(np.array(rows, ATTEMPT), capacity=10, peak_seconds=5, number=0)
+    attempts = np.array(rows, ATTEMPT)
+    result = summed_up(attempts, capacity=10, peak_seconds=5, after_seconds=after_seconds, number=0)
     assert (result.sent, result.answered) == pytest.approx((2.5, 0.8), abs=0.03)
     assert result.normal_after_s == normal_after_s

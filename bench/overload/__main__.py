@@ -17,21 +17,13 @@ from pathlib import Path
 
 from bench.overload import systems
 from bench.overload.clients import RETRIES, Clients
-from bench.overload.figures import (
-    AFTER_SECONDS,
-    BEFORE_SECONDS,
-    Result,
-    cells,
-    print_timeline,
-    summed_up,
-    worst,
-)
+from bench.overload.figures import BEFORE_SECONDS, Result, cells, print_timeline, summed_up, worst
 from bench.overload.systems import PEERS, WRITES
 from bench.support import builds
 
 #: The load before and after a peak, and during it, as parts of the capacity.
 USUAL, PEAK = 0.4, 2.5
-PEAK_SECONDS = 5
+PEAK_SECONDS, AFTER_SECONDS = 5, 15
 #: What one peak leaves behind may ruin the next.
 PEAKS = 3
 #: The capacity is the best rate of these numbers of clients, each of which waits for its answers.
@@ -62,12 +54,13 @@ def measure(load: str, system: str, cores: set[int], options: argparse.Namespace
             clients = Clients(target, cores, RETRIES[options.retries])
             if not (capacity := capacity_of(clients)):
                 sys.exit(f"{system} has answered no request.")
-            peak = [(PEAK, options.seconds), (USUAL, AFTER_SECONDS)]
+            peak = [(PEAK, options.seconds), (USUAL, options.after)]
             phases = [(USUAL, BEFORE_SECONDS), *peak * options.peaks]
             attempts = clients.send([(part * capacity, seconds) for part, seconds in phases])
     if options.timeline:
         print_timeline(attempts)
-    return worst([summed_up(attempts, capacity, options.seconds, n) for n in range(options.peaks)])
+    seconds = options.seconds, options.after
+    return worst([summed_up(attempts, capacity, *seconds, n) for n in range(options.peaks)])
 
 
 def parsed_options() -> argparse.Namespace:
@@ -75,6 +68,7 @@ def parsed_options() -> argparse.Namespace:
     for name, known in {"load": ["scripts", *WRITES], "system": ["ringleader", *PEERS]}.items():
         parser.add_argument(f"--{name}", nargs="+", choices=known, default=known)
     parser.add_argument("--seconds", type=int, default=PEAK_SECONDS, help="of each peak")
+    parser.add_argument("--after", type=int, default=AFTER_SECONDS, help="seconds after each peak")
     parser.add_argument("--peaks", type=int, default=PEAKS, help="in a row, in each round")
     parser.add_argument("--rounds", type=int, default=1, help="each with new servers")
     parser.add_argument("--beside", metavar="COMMIT", help="or built checkout, as a further system")
@@ -87,8 +81,8 @@ def parsed_options() -> argparse.Namespace:
     }.items():
         parser.add_argument(f"--{flag}", action="store_true", help=meaning)
     options = parser.parse_args()
-    if min(options.seconds, options.peaks, options.rounds) < 1:
-        parser.error("--seconds, --peaks and --rounds must be at least 1.")
+    if min(options.seconds, options.after, options.peaks, options.rounds) < 1:
+        parser.error("--seconds, --after, --peaks and --rounds must be at least 1.")
     if (options.load, options.system) == (["scripts"], ["etcd"]):
         parser.error("etcd runs no scripts.")
     if options.beside:
@@ -119,7 +113,7 @@ def main() -> None:
         for _, system in product(range(options.rounds), results):  # the systems take turns
             results[system].append(measure(load, system, cores, options))
         for system, rounds in results.items():
-            print("|", " | ".join([load, system, *cells(rounds)]), "|", flush=True)
+            print("|", " | ".join([load, system, *cells(rounds, options.after)]), "|", flush=True)
 
 
 if __name__ == "__main__":

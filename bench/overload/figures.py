@@ -12,8 +12,8 @@ from numpy.typing import NDArray
 
 from bench.overload.clients import ANSWERED, OUTCOMES
 
-#: How long requests arrive before the first peak, and after each.
-BEFORE_SECONDS, AFTER_SECONDS = 2, 15
+#: How long requests arrive before the first peak.
+BEFORE_SECONDS = 2
 #: Service is normal while this part of each second's requests succeeds at the first attempt.
 NORMAL = 0.99
 
@@ -27,11 +27,13 @@ class Result(NamedTuple):
     normal_after_s: int
 
 
-def summed_up(attempts: NDArray[Any], capacity: float, peak_seconds: int, number: int) -> Result:
+def summed_up(
+    attempts: NDArray[Any], capacity: float, peak_seconds: int, after_seconds: int, number: int
+) -> Result:
     """Return the figures of one peak of a run. The first has the number 0."""
-    start = BEFORE_SECONDS + number * (peak_seconds + AFTER_SECONDS)
+    start = BEFORE_SECONDS + number * (peak_seconds + after_seconds)
     peak = slice(start, start + peak_seconds)
-    end = peak.stop + AFTER_SECONDS
+    end = peak.stop + after_seconds
 
     def per_second(times_s: NDArray[Any]) -> NDArray[Any]:
         return np.bincount(times_s.astype(int), minlength=end)[:end]
@@ -61,7 +63,7 @@ def print_timeline(attempts: NDArray[Any]) -> None:
         print(*(f"{it:11}" for it in (second, *counts)), file=sys.stderr)
 
 
-def cells(results: list[Result]) -> list[str]:
+def cells(results: list[Result], after_seconds: int) -> list[str]:
     """Format the median of each figure, and in parentheses its least and its greatest value."""
 
     def cell(values: tuple[float, ...], form: Callable[[float], str], unit: str) -> str:
@@ -72,5 +74,5 @@ def cells(results: list[Result]) -> list[str]:
     return [
         cell(capacities, "{:,.0f}".format, ""),
         *(cell(parts, lambda it: f"{100 * it:.0f}", " %") for parts in (sent, answered)),
-        cell(normal_after_s, lambda it: f"{'over ' * (it == AFTER_SECONDS)}{it:g}", " s"),
+        cell(normal_after_s, lambda it: f"{'over ' * (it == after_seconds)}{it:g}", " s"),
     ]
