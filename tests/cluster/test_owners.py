@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import json
 import re
+import signal
 import subprocess
 import sys
 import threading
@@ -391,7 +392,8 @@ def test_asyncio(hosts, path):
         async def on_release(partition, token):
             await asyncio.sleep(0.01)
             with pytest.raises(errors.MisuseError):
-                await owner.close()
+                async with asyncio.timeout(5):  # which is less than the session's timeout
+                    await owner.close()
             await events.put((asyncio.get_running_loop(), partition, token))
 
         handlers = {"on_gain": lambda *given: events.put_nowait(given), "on_release": on_release}
@@ -426,6 +428,52 @@ def test_a_task_that_a_handler_has_started_closes_the_owner(hosts, path):
             opened.set_result(owner)
             await (await tasks.get())
             assert owner.owned == {}
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
+@pytest.mark.daily("ours")
+def test_a_signal_that_interrupts_a_handler_closes_the_owner(hosts, path):
+    async def main():
+        opened, stops, loop = asyncio.Future(), asyncio.Queue(), asyncio.get_running_loop()
+
+        def stop(*_):
+            stops.put_nowait(asyncio.run_coroutine_threadsafe(opened.result().close(), loop))
+
+        async def on_gain(partition, token):
+            await opened
+            signal.raise_signal(signal.SIGTERM)
+            await asyncio.sleep(0.1)
+
+        signal.signal(signal.SIGTERM, stop)
+        async with aio.own(hosts, path, "a", partitions=1, on_gain=on_gain) as owner:
+            opened.set_result(owner)
+            await asyncio.wrap_future(await stops.get())
+            assert (owner.owned, owner.state) == ({}, "lost")
+
+    before = signal.getsignal(signal.SIGTERM)
+    try:
+        asyncio.run(asyncio.wait_for(main(), 60))
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+@pytest.mark.ci("ours")
+def test_a_handler_cannot_wait_for_a_task_that_closes_the_owner(hosts, path):
+    async def main():
+        opened, results = asyncio.Future(), asyncio.Queue()
+
+        async def on_gain(partition, token):
+            owner = await opened
+            results.put_nowait(await asyncio.gather(owner.close(), return_exceptions=True))
+
+        async with aio.own(
+            hosts, path, "a", partitions=1, on_gain=on_gain, timeout=SHORT_S
+        ) as owner:
+            opened.set_result(owner)
+            assert [*map(type, await results.get())] == [errors.MisuseError]
+            while not owner.owned:  # the refusal has changed nothing
+                await asyncio.sleep(0.005)
 
     asyncio.run(asyncio.wait_for(main(), 60))
 

@@ -15,8 +15,9 @@ from functools import partial
 
 from ringleader._internal.threads import start_thread
 from ringleader.errors import MisuseError
+from ringleader.live import _handler_call
 from ringleader.live._participants import Participant
-from ringleader.live._terms import Handler, end_handling
+from ringleader.live._terms import Handler
 from ringleader.locks.protocol.watch import checked
 
 #: How often a thread that waits for the loop looks whether that still has a purpose.
@@ -41,11 +42,9 @@ class EventLoop:
 
         async def handle(partition: int, token: int) -> None:
             self._has_run.set()  # one turn of the loop may have many handlers that block it
-            try:
-                if inspect.isawaitable(result := handler(partition, token)):
-                    await result
-            finally:
-                end_handling()  # the handler's thread hears of that only after the next tasks
+            _handler_call.continues_in(asyncio.current_task())
+            if inspect.isawaitable(result := handler(partition, token)):
+                await result
 
         def call(partition: int, token: int) -> None:
             if loop.is_running():

@@ -7,6 +7,7 @@ import random
 
 from ringleader import limits
 from ringleader.errors import SettingError, SettingTypeError
+from ringleader.live import _handler_call
 from ringleader.live._announcement import Announcement
 from ringleader.live._assignment import Assignment
 from ringleader.live._client import Client, Watch
@@ -74,7 +75,7 @@ class Participant(Client):
         return self._is_idle or any(claim and claim.remaining_s for claim in self.terms.claims)
 
     def close(self) -> None:
-        self.terms.refuse_a_handler()
+        _handler_call.wait(self.terms, self.timeout_s)
         self._is_leaving = True  # the next owners queue up while the handlers run
         self._wake.set()
         self.terms.close()

@@ -17,12 +17,12 @@ import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import closing
-from contextvars import ContextVar
 from typing import NamedTuple, TypeAlias
 
 from ringleader import limits
 from ringleader._internal.threads import Pool
-from ringleader.errors import CellError, CellUnavailable, MisuseError, SessionLost, SettingTypeError
+from ringleader.errors import CellError, CellUnavailable, SessionLost, SettingTypeError
+from ringleader.live import _handler_call
 from ringleader.live._planner import Progress
 from ringleader.live.worker import Worker, log
 from ringleader.locks.jute import Op
@@ -41,14 +41,6 @@ LOADING = b"loading"
 _CREATING_MAX = 64
 #: After a failure, a partition is tried again after this time.
 _PAUSE_S = 1.0
-#: The terms whose handler the present thread or task has come from. The tasks that a handler starts
-#: share the set, which is emptied when the handler has returned.
-_handling: ContextVar[set[Terms]] = ContextVar("ringleader.live handler")
-
-
-def end_handling() -> None:
-    """Say that the handler has returned, so that a task that it has started may close the owner."""
-    _handling.get().clear()
 
 
 class Handlers(NamedTuple):
@@ -109,14 +101,6 @@ class Terms(Worker):
         """Ask for the locks in this order.  Call this again when the session is safe again."""
         self._wanted = session, dict.fromkeys(partitions)
         self._wake.set()
-
-    def refuse_a_handler(self) -> None:
-        """Raise an error if the caller is a handler, which would wait for itself in `close`."""
-        if self in _handling.get(()):
-            raise MisuseError(
-                "a handler cannot close its owner, because that waits for handlers; as the "
-                "handler's last step, start a thread or a task that closes it"
-            )
 
     def close(self) -> None:
         """Give all partitions up, and wait for their handlers."""
@@ -253,9 +237,8 @@ class Terms(Worker):
             nonlocal began_s
             if call.set_running_or_notify_cancel():
                 began_s = session.now()
-                _handling.set({self})
-                call.set_result(job() if is_due() else None)
-                end_handling()
+                with _handler_call.of(self):
+                    call.set_result(job() if is_due() else None)
                 self._wake.set()
 
         self._pool.add(run)

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Self, TypeVar
 
 from ringleader._internal.threads import start_thread
-from ringleader.live import owners
+from ringleader.live import _handler_call, owners
 from ringleader.live._event_loop import EventLoop
 from ringleader.live._terms import Handler
 from ringleader.live.owners import BaseOwner, BaseRouter
@@ -37,7 +37,12 @@ class Owner(BaseOwner):
         """Hand all partitions over, and wait for their `on_release`.
 
         A cancellation ends only the wait.
+
+        Raises:
+            MisuseError: the caller is one of this owner's handlers, or a task that began within a
+                handler which does not return within `timeout`.
         """
+        _handler_call.refuse(self._worker.terms, asyncio.current_task())
         await asyncio.wrap_future(_in_thread(self._worker.close))
 
     async def __aenter__(self) -> Self:
