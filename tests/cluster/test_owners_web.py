@@ -169,6 +169,27 @@ def test_a_server_hands_over_although_a_request_is_open(service, file):
     service.servers["c"].wait(60)
 
 
+FORKS = """
+import os
+
+@app.post("/fork")
+def fork():
+    if not (child := os.fork()):
+        signal.raise_signal(signal.SIGTERM)
+        os._exit(0)
+    os.waitpid(child, 0)
+"""
+
+
+def test_sigterm_to_a_forked_child_does_not_stop_uvicorn(service):
+    (service.folder / "asgi.py").write_text(FILES["asgi.py"] + FORKS, "utf-8")
+    service.start("a", "asgi.py")
+    service.wait_ready("a")
+    assert ask(service.addresses["a"], "POST", "/fork")[0] == 200
+    service.visit_all()
+    assert service.readiness("a") == 200
+
+
 def test_a_pause_a_kill_and_a_sick_server_lose_no_visit(service):
     for name, file in (("a", "asgi.py"), ("b", "wsgi.py"), ("c", "asgi.py")):
         service.start(name, file)
