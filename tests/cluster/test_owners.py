@@ -479,6 +479,44 @@ def test_a_handler_cannot_wait_for_a_task_that_closes_the_owner(hosts, path):
 
 
 @pytest.mark.daily("ours")
+def test_a_handler_that_gives_up_on_such_a_task_leaves_the_owner_open(hosts, path):
+    async def main():
+        opened = asyncio.Future()
+
+        async def on_gain(partition, token):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(asyncio.create_task((await opened).close()), 0.05)
+
+        async with aio.own(hosts, path, "a", partitions=1, on_gain=on_gain) as owner:
+            opened.set_result(owner)
+            while not owner.owned and owner.state == "safe":
+                await asyncio.sleep(0.005)
+            await asyncio.sleep(0.1)
+            assert owner.ready
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
+@pytest.mark.daily("ours")
+def test_a_closing_owner_refuses_such_a_task_at_once_unless_it_began_last(hosts, path):
+    async def main():
+        tasks = []
+
+        async def on_release(partition, token):
+            tasks.append(asyncio.create_task(owner.close()))
+            await asyncio.wait(tasks, timeout=5)  # which is less than the session's timeout
+            tasks.append(asyncio.create_task(owner.close()))
+
+        async with aio.own(hosts, path, "a", partitions=1, on_release=on_release) as owner:
+            while not owner.owned:
+                await asyncio.sleep(0.005)
+        results = await asyncio.gather(*tasks, return_exceptions=True)
+        assert [*map(type, results)] == [errors.MisuseError, type(None)]
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
+@pytest.mark.daily("ours")
 def test_a_coroutine_that_nobody_awaits_is_no_gain(workers, caplog):
     async def load(partition, token): ...
 

@@ -14,48 +14,55 @@ from contextvars import ContextVar
 
 from ringleader.errors import MisuseError
 
-_REFUSAL = (
-    "a handler cannot close its owner, because that waits for handlers; as the "
-    "handler's last step, start a thread or a task that closes it"
-)
 
-
-class _Call:
+class HandlerCall:
     """One call of a handler.  `runner` is the thread or the task in which it runs."""
 
     def __init__(self, terms: object) -> None:
         self.terms, self.has_returned = terms, threading.Event()
         self.runner: object = threading.current_thread()
 
+    def wait(self, caller: object, timeout_s: float) -> None:
+        """Raise an error if this thread or task runs the handler, or that does not end in time."""
+        if caller is self.runner:
+            raise MisuseError(
+                "a handler cannot close its owner, because that waits for handlers; as the "
+                "handler's last step, start a thread or a task that closes it"
+            )
+        if not self.has_returned.wait(timeout_s):
+            raise MisuseError(
+                "a handler cannot close its owner, and this task or thread began within a handler "
+                "that is still running; start it as the handler's last step, or, if a signal "
+                "starts it, give it an empty `contextvars.Context()`"
+            )
 
-_call: ContextVar[_Call] = ContextVar("ringleader.live handler")
+
+_call: ContextVar[HandlerCall] = ContextVar("ringleader.live handler")
 
 
 @contextmanager
 def of(terms: object) -> Iterator[None]:
     """Mark the block as the call of a handler of these terms."""
-    call = _Call(terms)
-    token = _call.set(call)
+    call = HandlerCall(terms)
+    _call.set(call)
     try:
         yield
     finally:
-        _call.reset(token)
         call.has_returned.set()
 
 
-def continues_in(task: object) -> None:
-    """Say that the present call has gone from its thread to this task."""
-    _call.get().runner = task
+@contextmanager
+def in_task(task: object) -> Iterator[None]:
+    """Mark the block as the rest of the present call, which has gone to this task."""
+    call = _call.get()
+    call.runner = task
+    try:
+        yield
+    finally:
+        call.has_returned.set()  # the handler's thread hears of that only after the next tasks
 
 
-def refuse(terms: object, caller: object) -> None:
-    """Raise an error if this thread or task is running a handler of the terms."""
-    if (call := _call.get(None)) and call.terms is terms and call.runner is caller:
-        raise MisuseError(_REFUSAL)
-
-
-def wait(terms: object, timeout_s: float) -> None:
-    """Wait for the handler whose context the caller has, and raise an error if it does not end."""
-    refuse(terms, threading.current_thread())
-    if (call := _call.get(None)) and call.terms is terms and not call.has_returned.wait(timeout_s):
-        raise MisuseError(_REFUSAL)
+def running(terms: object) -> HandlerCall | None:
+    """The call whose context the caller has, if it belongs to these terms and has not returned."""
+    call = _call.get(None)
+    return call if call and call.terms is terms and not call.has_returned.is_set() else None

@@ -36,13 +36,16 @@ class Owner(BaseOwner):
     async def close(self) -> None:
         """Hand all partitions over, and wait for their `on_release`.
 
-        A cancellation ends only the wait.
+        A cancellation ends only the wait. But a task that began within a handler first waits for
+        that handler's return, and closes nothing if it is cancelled meanwhile.
 
         Raises:
-            MisuseError: the caller is one of this owner's handlers, or a task that began within a
-                handler which does not return within `timeout`.
+            MisuseError: the caller is one of this owner's handlers, or began within one that is
+                still running after `timeout`, or while the owner is already closing.
         """
-        _handler_call.refuse(self._worker.terms, asyncio.current_task())
+        if call := _handler_call.running(self._worker.terms):
+            wait = partial(call.wait, asyncio.current_task(), self._worker.handler_wait_s)
+            await asyncio.wrap_future(_in_thread(wait))
         await asyncio.wrap_future(_in_thread(self._worker.close))
 
     async def __aenter__(self) -> Self:
