@@ -8,6 +8,7 @@ these requests by their fencing token. docs/howto/move-data.md explains the rule
 """
 
 import random
+import sys
 import time
 from contextlib import ExitStack
 from multiprocessing import Array, Barrier, Event, Process
@@ -105,7 +106,8 @@ def route(name: str, fleet: Fleet, board: Board) -> None:
         router.catch_up()
     for key in router.keys:
         router.check(key)
-    print(f"{name}: all {router.reads} reads were right; refusals: {router.refusals}", flush=True)
+    # The routers end together. Unbuffered, `print` writes its newline apart, and lines would mix.
+    sys.stdout.write(f"{name}: all {router.reads} reads were right; refusals: {router.refusals}\n")
 
 
 def work(token: int, phase: Phase, fleet: Fleet) -> None:

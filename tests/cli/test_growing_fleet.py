@@ -16,11 +16,13 @@ Start = Callable[..., "subprocess.Popen[bytes]"]
 
 @pytest.mark.ci
 def test_the_fleet_grows(start: Start) -> None:
-    process = start("-W", "error", str(EXAMPLE / "grow.py"))
+    process = start("-u", "-W", "error", str(EXAMPLE / "grow.py"))
     out, err = process.communicate(timeout=120)
     assert (process.returncode, err.decode()) == (0, "")
-    assert out.count(b"reads were right") == 3
-    assert len(re.findall(rb"paused-\w+: .* refusals: 1\b", out)) == 2
+    line = rb"(?m)^([\w-]+): all \d+ reads were right; refusals: (\d+)\r?$"
+    refusals = dict(re.findall(line, out))
+    assert refusals.keys() == {b"busy", b"paused-reader", b"paused-writer"}
+    assert refusals[b"paused-reader"] == refusals[b"paused-writer"] == b"1"
     assert out.decode().endswith("All 300 keys are on exactly their new replicas.\n")
 
 
