@@ -19,6 +19,7 @@ def test_the_fleet_grows(start: Start) -> None:
     process = start("-u", "-W", "error", str(EXAMPLE / "grow.py"))
     out, err = process.communicate(timeout=120)
     assert (process.returncode, err.decode()) == (0, "")
+    assert out.count(b"reads were right") == 3
     line = rb"(?m)^([\w-]+): all \d+ reads were right; refusals: (\d+)\r?$"
     refusals = dict(re.findall(line, out))
     assert refusals.keys() == {b"busy", b"paused-reader", b"paused-writer"}
