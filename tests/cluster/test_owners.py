@@ -497,17 +497,20 @@ def test_a_handler_that_gives_up_on_such_a_task_leaves_the_owner_open(hosts, pat
     asyncio.run(asyncio.wait_for(main(), 60))
 
 
-@pytest.mark.daily("ours")
-def test_a_closing_owner_refuses_such_a_task_at_once_unless_it_began_last(hosts, path):
+@pytest.mark.ci("ours")
+def test_a_closing_owner_refuses_such_a_task_only_if_its_handler_waits_for_it(hosts, path):
     async def main():
         tasks = []
 
         async def on_release(partition, token):
             tasks.append(asyncio.create_task(owner.close()))
-            await asyncio.wait(tasks, timeout=5)  # which is less than the session's timeout
+            await asyncio.wait(tasks)
             tasks.append(asyncio.create_task(owner.close()))
+            await asyncio.sleep(0.05)  # as when the handler gives a connection back
 
-        async with aio.own(hosts, path, "a", partitions=1, on_release=on_release) as owner:
+        async with aio.own(
+            hosts, path, "a", partitions=1, on_release=on_release, timeout=SHORT_S
+        ) as owner:
             while not owner.owned:
                 await asyncio.sleep(0.005)
         results = await asyncio.gather(*tasks, return_exceptions=True)

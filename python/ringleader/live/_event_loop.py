@@ -42,9 +42,9 @@ class EventLoop:
 
         async def handle(partition: int, token: int) -> None:
             self._has_run.set()  # one turn of the loop may have many handlers that block it
-            with _handler_call.in_task(asyncio.current_task()):
-                if inspect.isawaitable(result := handler(partition, token)):
-                    await result
+            _handler_call.continues_in(asyncio.current_task())
+            if inspect.isawaitable(result := handler(partition, token)):
+                await result
 
         def call(partition: int, token: int) -> None:
             if loop.is_running():

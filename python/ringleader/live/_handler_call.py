@@ -51,15 +51,9 @@ def of(terms: object) -> Iterator[None]:
         call.has_returned.set()
 
 
-@contextmanager
-def in_task(task: object) -> Iterator[None]:
-    """Mark the block as the rest of the present call, which has gone to this task."""
-    call = _call.get()
-    call.runner = task
-    try:
-        yield
-    finally:
-        call.has_returned.set()  # the handler's thread hears of that only after the next tasks
+def continues_in(task: object) -> None:
+    """Say that the present call has gone from its thread to this task."""
+    _call.get().runner = task
 
 
 def running(terms: object) -> HandlerCall | None:

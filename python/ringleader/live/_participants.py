@@ -75,17 +75,9 @@ class Participant(Client):
             return False
         return self._is_idle or any(claim and claim.remaining_s for claim in self.terms.claims)
 
-    @property
-    def handler_wait_s(self) -> float:
-        """How long `close` waits for the handler within which its caller began.
-
-        Once the worker is leaving, a refusal loses nothing, and a wait would delay the hand-over.
-        """
-        return 0.0 if self._is_leaving else self.timeout_s
-
     def close(self) -> None:
         if call := _handler_call.running(self.terms):
-            call.wait(threading.current_thread(), self.handler_wait_s)
+            call.wait(threading.current_thread(), self.timeout_s)
         self._is_leaving = True  # the next owners queue up while the handlers run
         self._wake.set()
         self.terms.close()

@@ -41,10 +41,10 @@ class Owner(BaseOwner):
 
         Raises:
             MisuseError: the caller is one of this owner's handlers, or began within one that is
-                still running after `timeout`, or while the owner is already closing.
+                still running after `timeout`.
         """
         if call := _handler_call.running(self._worker.terms):
-            wait = partial(call.wait, asyncio.current_task(), self._worker.handler_wait_s)
+            wait = partial(call.wait, asyncio.current_task(), self._worker.timeout_s)
             await asyncio.wrap_future(_in_thread(wait))
         await asyncio.wrap_future(_in_thread(self._worker.close))
 

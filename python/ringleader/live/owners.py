@@ -161,8 +161,9 @@ class Owner(BaseOwner):
         The worker serves each partition until its `on_release` begins.
 
         Raises:
-            MisuseError: the caller is one of this owner's handlers. As its last step, a handler may
-                start a thread or a task that closes the owner.
+            MisuseError: the caller is one of this owner's handlers, or has the context of one that
+                is still running after `timeout`. As its last step, a handler may start a thread or
+                a task that closes the owner.
         """
         self._worker.close()
 
