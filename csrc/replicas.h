@@ -33,14 +33,10 @@ int rl_successors_build(const rl_successors *successors, const rl_chooser *choos
 void rl_successors_row(const rl_successors *successors, const rl_ring *ring, uint64_t hash,
                        uint32_t *row);
 
-/* out[i * total ...] = the rows of hashes[0..count). */
+/* out[i * total ...] = the rows of keys[0..count), which are hashes if `hasher` is NULL, and
+ * otherwise words. */
 void rl_successors_rows(const rl_successors *successors, const rl_ring *ring,
-                        const uint64_t *hashes, size_t count, uint32_t *out);
-
-/* The same for words, hashed here. */
-void rl_successors_word_rows(const rl_successors *successors, const rl_ring *ring,
-                             const rl_hasher *hasher, const uint64_t *words, size_t count,
-                             uint32_t *out);
+                        const rl_hasher *hasher, const uint64_t *keys, size_t count, uint32_t *out);
 
 /* out[i * total ...] = the row of point lo + i. */
 void rl_successors_unpack(const rl_successors *successors, size_t lo, size_t count, uint32_t *out);

@@ -23,6 +23,7 @@ struct rl_snapshot {
     uint64_t word_flip;      /* what the seed contributes to the XXH3 of a word */
     int word_path;           /* how one integer is looked up: one of RL_WORDS_* */
     int ints_as_text;        /* whether an integer key stands for its decimal text */
+    int lacks_spread;        /* whether more than one replica is refused */
     uint32_t node_count;     /* every position is below it */
     uint32_t live_count;     /* nodes that own keys; Invariant: 1 <= live_count <= node_count */
     size_t id_bound;         /* every id is below it */
@@ -44,6 +45,9 @@ void rl_snapshot_of_placer(rl_snapshot *snapshot, const rl_placer *placer, uint3
  * ints_as_text says. Each key gets `wanted` <= live_count positions in out[], owner first. */
 void rl_snapshot_lookup(const rl_snapshot *snapshot, const uint64_t *words, const rl_span *spans,
                         size_t count, size_t wanted, uint32_t *out, uint64_t *seen);
+/* The same for the keys' hashes, unless the placer takes their bytes. */
+void rl_snapshot_lookup_hashes(const rl_snapshot *snapshot, const uint64_t *hashes, size_t count,
+                               size_t wanted, uint32_t *out, uint64_t *seen);
 /* The size of `seen`, which is all zero before and after. It may be NULL if wanted is 1. */
 RL_INLINE size_t rl_snapshot_seen_words(const rl_snapshot *snapshot) {
     return snapshot->id_bound / 64 + 1;

@@ -10,13 +10,10 @@ project = "ringleader"
 release = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"]
 html_title = f"ringleader {release}"
 author = "the ringleader developers"
-extensions = ["myst_parser", "sphinx_reredirects"]
+extensions = ["myst_parser"]
 html_theme = "furo"
 html_static_path, html_css_files = ["static"], ["phones.css"]
 myst_heading_anchors = 4  # methods and subcommands have headings of the fourth level
-moved = tomllib.loads(Path(__file__).with_name("redirects.toml").read_text(encoding="utf-8"))
-# The addresses are relative, so that the manual works from a folder and below any path.
-redirects = {old: f"{'../' * old.count('/')}{new}.html" for old, new in moved.items()}
 
 
 def add_toctrees(app, name, source):

@@ -25,7 +25,7 @@ CONSENSUS = "../python/ringleader/consensus"
 
 PARTS: dict[str, dict[str, Callable[[], str]]] = {
     "index.md": {"opening": opening},
-    "howto/move-data.md": {"better": better_placements},
+    "howto/keys.md": {"better": better_placements},
     "reference/algorithms.md": {"comparison": comparison},
     "reference/cluster-file.md": settings.CLUSTER_FILE,
     "reference/commands.md": commands.PARTS,

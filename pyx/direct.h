@@ -20,12 +20,17 @@ typedef struct rl_column_calls {
 } rl_column_calls;
 
 typedef struct rl_table_calls {
-    PyTypeObject *type; /* of `table` below; only a snapshot may have a subtype */
+    PyTypeObject *type; /* of `table` below; only a snapshot may have a subtype. A chooser
+                         * of replicas.pyx has only `replicas`. */
     /* out[lo:hi] = the positions of the owners of keys [lo, hi). Returns 1, or 0 if a key cannot be
      * decoded (scratch->error says why) or no node has a positive weight. May release the GIL.
      * It frees the memory of the scratch. */
     int (*owners)(PyObject *table, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi,
                   rl_scratch *scratch);
+    /* The same with `width` positions for each key, which the table can give. It returns -1 with
+     * an exception if it fails for another reason. */
+    int (*replicas)(PyObject *table, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi,
+                    size_t width, rl_scratch *scratch);
     /* The name of the node at `position`: a new reference, or NULL with an exception. */
     PyObject *(*name)(PyObject *table, uint32_t position);
 } rl_table_calls;

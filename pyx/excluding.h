@@ -204,16 +204,16 @@ static inline PyObject *rl_table_of_same(PyObject *cell, PyObject *exclude, PyOb
 }
 
 /* A table's cell `recent_policies` holds a tuple for each of the last policies: the policy, whether
- * the table has too few nodes for it, and two methods of its kernel. They are found by identity,
- * because a policy hashes in Python, which would cost as much as the lookup. */
-enum { RL_POLICY, RL_IS_SHORT, RL_NAMES, RL_HANDOFFS };
+ * the table has too few nodes for it, two methods of its kernel, and that kernel. They are found by
+ * identity, because a policy hashes in Python, which would cost as much as the lookup. */
+enum { RL_POLICY, RL_IS_SHORT, RL_NAMES, RL_HANDOFFS, RL_CHOOSER };
 #define RL_RECENT_POLICIES_MAX 8 /* as limits.POLICIES_CACHED_MAX */
 
 /* Put `policy` first among the tuples `all` of the cell, if the dict `policies` has its kernel.
  * Returns a new reference to its tuple, or else to None. */
 static RL_NOINLINE PyObject *rl_note_policy(PyObject *cell, PyObject *all, PyObject *policies,
                                             PyObject *policy) {
-    PyObject *kernel = PyIndex_Check(policy) ? NULL : PyObject_GetItem(policies, policy);
+    PyObject *kernel = PyNumber_Check(policy) ? NULL : PyObject_GetItem(policies, policy);
     if (kernel == NULL) { /* Python applies a new policy, and refuses what is none. */
         if (PyErr_Occurred() && !PyErr_ExceptionMatches(PyExc_Exception)) return NULL;
         PyErr_Clear();
@@ -233,7 +233,7 @@ static RL_NOINLINE PyObject *rl_note_policy(PyObject *cell, PyObject *all, PyObj
     return recent;
 }
 
-/* A new reference to one of these methods if it answers for `policy`, or else to None. */
+/* A new reference to one of the last three if it answers for `policy`, or else to None. */
 static inline PyObject *rl_policy_method(PyObject *cell, PyObject *policies, PyObject *policy,
                                          int allows_fewer, int method) {
     PyObject *all = rl_cell_take(cell), *recent = NULL;

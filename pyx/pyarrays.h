@@ -1,4 +1,4 @@
-/* NumPy arrays of one dimension. NumPy is imported by the first call that needs it, which
+/* NumPy arrays. NumPy is imported by the first call that needs it, which
  * `cimport numpy` would do at once. */
 #ifndef RL_PYARRAYS_H
 #define RL_PYARRAYS_H
@@ -36,6 +36,22 @@ static inline int rl_takes_positions(PyObject *object, size_t count) {
 static inline PyObject *rl_array_new(size_t count, int type) {
     npy_intp length = (npy_intp)count;
     return rl_need_numpy() < 0 ? NULL : PyArray_SimpleNew(1, &length, type);
+}
+
+/* A new array of `count` rows of `width` positions. */
+static inline PyObject *rl_rows_new(size_t count, size_t width) {
+    npy_intp shape[] = {(npy_intp)count, (npy_intp)width};
+    return rl_need_numpy() < 0 ? NULL : PyArray_SimpleNew(2, shape, NPY_UINT32);
+}
+
+/* The width of an ndarray that is `count` adjacent rows of uint32, or else 0. -1 as above. */
+static inline Py_ssize_t rl_rows_width(PyObject *object, size_t count) {
+    int is_array = rl_is_array(object);
+    if (is_array != 1) return is_array;
+    PyArrayObject *array = (PyArrayObject *)object;
+    const int fits = PyArray_TYPE(array) == NPY_UINT32 && PyArray_NDIM(array) == 2 &&
+                     (size_t)PyArray_DIM(array, 0) == count && PyArray_ISCARRAY(array);
+    return fits ? PyArray_DIM(array, 1) : 0;
 }
 
 static inline void *rl_array_data(PyObject *array) { return PyArray_DATA((PyArrayObject *)array); }

@@ -1,5 +1,8 @@
 """The assignment of `live.own`: its format, and its rules in a seeded model of a fleet.
 
+The bound on liveness: while healthy workers exist, a process that is sick from its start keeps at
+most two partitions without an owner for longer than four timeouts, however often it restarts.
+
 tests/cluster/test_owners.py has the real locks, threads and handlers.
 """
 
@@ -15,20 +18,25 @@ from support.scale import seeds
 from ringleader import errors
 from ringleader.live import _assignment as rules
 from ringleader.live._assignment import EMPTY, Assignment, Retry
-from ringleader.live._fleet import decode, encode
-from ringleader.live._planner import Planner, Progress
+from ringleader.live._fleet import Members, decode, encode
+from ringleader.live._planner import UNPROVEN_MAX, Planner, Progress
 
-SAMPLE = (Path(__file__).parent / "vectors/assignment-1.json").read_bytes().strip()
+SAMPLE, WITH_TRIALS = (
+    (Path(__file__).parent / f"vectors/assignment-{name}.json").read_bytes().strip()
+    for name in ("1", "1-trials")
+)
 TIMEOUT_S, TICK_S, THREADS = 10, 0.5, 16
+OUTAGE_S = 4 * TIMEOUT_S
 
 
 class Worker:
-    """`outcome(partition)` says what `on_gain` does: "loads", "fails" or "hangs"."""
+    """One process.  `outcome(partition)` says if `on_gain` "loads", "fails", "hangs" or "dies"."""
 
-    def __init__(self, name, outcome):
-        self.name, self.outcome, self.planner = name, outcome, Planner(name, TIMEOUT_S)
+    def __init__(self, name, outcome, load_s, is_successor):
+        self.name, self.outcome, self.load_s = name, outcome, load_s
+        self.planner = Planner(name, TIMEOUT_S, is_successor=is_successor)
         self.served, self.loading, self.failed, self.retry_s = set(), {}, {}, {}
-        self.releases = True
+        self.releases, self.threads = True, UNPROVEN_MAX
 
     def progress(self, now_s):
         overdue = sum(began_s + TIMEOUT_S <= now_s for began_s in self.loading.values())
@@ -41,38 +49,68 @@ class Model:
 
     gains      each call of `on_gain`, as the worker and the partition.
     releases   the same for the partitions that a worker has served and given up.
+    dead       the processes that have crashed, and when their sessions expire.
+    overdue    the most partitions that have had no owner for `OUTAGE_S` at one time.
     """
 
     def __init__(self, count, seed):
         self.count, self.chooser, self.now_s = count, random.Random(seed), 0.0
-        self.workers, self.weights, self.holders = {}, {}, {}
+        self.workers, self.weights, self.holders, self.dead = {}, {}, {}, {}
         self.stored, self.gains, self.releases, self.writes = EMPTY, [], [], 0
-        self.damaged = set()
+        self.damaged, self.served_s, self.overdue = set(), [0.0] * count, 0
 
-    def start(self, *names, outcome="loads", weight=1.0):
+    def start(self, *names, outcome="loads", weight=1.0, load_s=0):
+        """A running worker of the same name gives its partitions up."""
+
+        def outcome_of(partition):
+            given = outcome(partition) if callable(outcome) else outcome
+            return "fails" if partition in self.damaged else given
+
         for name in names:
-            self.workers[name] = Worker(name, lambda n: "fails" if n in self.damaged else outcome)
+            self._free(self.workers.get(name))
+            self.workers[name] = Worker(name, outcome_of, load_s, name in self.weights)
             self.weights[name] = weight
 
     def kill(self, name):
-        del self.workers[name], self.weights[name]
-        self.holders = {each: holder for each, holder in self.holders.items() if holder != name}
+        """Its session ends at once."""
+        self._free(self.workers.pop(name))
+        del self.weights[name]
+
+    def crash(self, name):
+        self.dead[self.workers.pop(name)] = self.now_s + TIMEOUT_S
 
     def run(self, seconds):
         """Returns the sizes of the shares that are served afterwards."""
         self.gains, self.releases, self.writes = [], [], 0
         for _ in range(int(seconds / TICK_S)):
             self.now_s += TICK_S
+            self._expire()
             for worker in self.chooser.sample([*self.workers.values()], len(self.workers)):
                 self._step(worker)
+                for partition in worker.served if worker.name in self.workers else ():
+                    self.served_s[partition] = self.now_s
+            overdue = sum(at_s < self.now_s - OUTAGE_S for at_s in self.served_s)
+            self.overdue = max(self.overdue, overdue)
         return sorted(len(worker.served) for worker in self.workers.values())
 
     def ready(self, name):
         return bool(self.workers[name].served) or self.workers[name].planner.is_idle
 
+    def _free(self, worker):
+        self.holders = {each: holder for each, holder in self.holders.items() if holder != worker}
+
+    def _expire(self):
+        for worker in [each for each, at_s in self.dead.items() if at_s <= self.now_s]:
+            del self.dead[worker]
+            self._free(worker)
+            if all(each.name != worker.name for each in [*self.dead, *self.workers.values()]):
+                self.weights.pop(worker.name, None)
+
     def _step(self, worker):
         assignment = rules.repaired(self.stored, self.weights, self.count)
         self._own(worker, assignment.proposed_to(worker.name))
+        if worker in self.dead:
+            return
         progress = worker.progress(self.now_s)
         decided = worker.planner.decide(assignment, self.weights, progress, self.now_s)
         if decided != self.stored and self.chooser.random() < 0.8:
@@ -80,10 +118,15 @@ class Model:
             self.stored, self.writes = decided, self.writes + 1
 
     def _own(self, worker, wanted):
-        for partition in [*worker.loading]:
-            if (outcome := worker.outcome(partition)) == "loads":
+        for partition, began_s in [*worker.loading.items()]:
+            if self.now_s < began_s + worker.load_s:
+                continue
+            if (outcome := worker.outcome(partition)) == "dies":
+                return self.crash(worker.name)
+            if outcome == "loads":
                 worker.served.add(partition)
                 worker.failed.pop(partition, None)
+                worker.threads = THREADS
             elif outcome == "fails":
                 worker.failed.setdefault(partition, self.now_s)
                 worker.retry_s[partition] = self.now_s + 1
@@ -97,10 +140,11 @@ class Model:
                 del self.holders[partition]
         worker.failed = {each: at_s for each, at_s in worker.failed.items() if each in wanted}
         for partition in wanted:
-            is_free = partition not in self.holders and len(worker.loading) < THREADS
+            is_free = partition not in self.holders and len(worker.loading) < worker.threads
             if is_free and worker.retry_s.get(partition, 0) <= self.now_s:
-                self.holders[partition], worker.loading[partition] = worker.name, self.now_s
+                self.holders[partition], worker.loading[partition] = worker, self.now_s
                 self.gains.append((worker.name, partition))
+        return None
 
 
 def names(count, first=0):
@@ -127,6 +171,8 @@ def test_the_sample_of_the_format_opens_and_is_written_alike():
         {"eu-1": (3, 0), "us-1": (4,), "zürich": (1, 2, 5)}, retries, serving, leaving
     )
     assert (decode(SAMPLE, 6), encode(expected)) == (expected, SAMPLE)
+    expected = expected._replace(trials=frozenset({4}), restarted=frozenset({"us-1"}))
+    assert (decode(WITH_TRIALS, 6), encode(expected)) == (expected, WITH_TRIALS)
 
 
 def test_all_releases_repair_the_sample_alike():
@@ -147,7 +193,7 @@ def test_damaged_bytes_are_refused_or_open_whole(seed):
     chooser, opened = random.Random(seed), 0
     values = [None, True, -1, 6, 0.0, 2**70, "", "eu-1", [], [[]], {}, [1], {"a": 1}, [4, "a", 0]]
     for _ in range(1000):
-        parent = fields = json.loads(SAMPLE)
+        parent = fields = json.loads(WITH_TRIALS)
         while True:
             key = chooser.choice([*parent] if isinstance(parent, dict) else range(len(parent)))
             if not isinstance(parent[key], dict | list) or chooser.random() < 0.3:
@@ -222,7 +268,7 @@ def test_a_worker_that_hangs_has_one_partition_and_gets_no_more(fleet):
     assert (fleet.run(20), fleet.ready("hung")) == ([0] + [9] * 7, False)
 
 
-@pytest.mark.parametrize(("outcome", "kept"), [("fails", 0), ("hangs", THREADS)])
+@pytest.mark.parametrize(("outcome", "kept"), [("fails", 0), ("hangs", UNPROVEN_MAX)])
 def test_a_sick_worker_that_was_first_gives_way(seed, outcome, kept):
     model = Model(128, seed)
     model.start("sick", outcome=outcome)
@@ -274,6 +320,88 @@ def test_a_database_that_is_down_causes_no_cascade(fleet):
         unserved.difference_update(*(worker.served for worker in fleet.workers.values()))
     assert not unserved
     assert fleet.run(10) == [16] * 4
+
+
+def dies_after(count):
+    """The outcomes of a process that runs out of memory."""
+    left = iter(range(count))
+    return lambda _: "dies" if next(left, None) is None else "loads"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("keeps_its_name", [True, False], ids=["one-name", "new-names"])
+@pytest.mark.parametrize("sickness", ["dies", "dies-later", "hangs", "fails", "fails-slowly"])
+def test_a_restart_loop_keeps_at_most_two_partitions_out(fleet, sickness, keeps_its_name):
+    chooser, name = fleet.chooser, "w3"
+    while fleet.now_s < 200:
+        if name in fleet.workers:
+            fleet.crash(name)
+        fleet.run(chooser.choice([0, 2] if keeps_its_name else [0, 2, 12]))
+        name = name if keeps_its_name else f"w3-{fleet.now_s}"
+        outcome = dies_after(5) if sickness == "dies-later" else sickness.partition("-")[0]
+        fleet.start(name, outcome=outcome, load_s=8 * (sickness == "fails-slowly"))
+        fleet.run(chooser.choice([2, 2, 5, 30]))
+    assert fleet.overdue <= 2
+    fleet.start(name)
+    assert fleet.run(40) == [16] * 4
+
+
+def test_a_successor_whose_handlers_hang_keeps_two_partitions(fleet):
+    fleet.start("w3", outcome="hangs")
+    assert fleet.run(TIMEOUT_S + 5) == [0, 20, 21, 21]
+
+
+def test_restarts_of_a_healthy_worker_move_nothing(fleet):
+    for _ in range(3):
+        fleet.crash("w3")
+        fleet.start("w3")
+        assert (fleet.run(3 * TIMEOUT_S), fleet.releases) == ([16] * 4, [])
+        assert {name for name, _ in fleet.gains} == {"w3"}
+
+
+@pytest.mark.parametrize("keeps_its_name", [True, False], ids=["one-name", "new-names"])
+def test_restarts_while_the_database_is_down_cost_two_partitions(fleet, keeps_its_name):
+    fleet.damaged = set(range(64))
+    for number in range(12):
+        fleet.start(name := "new" if keeps_its_name else f"new-{number}")
+        fleet.run(fleet.chooser.choice([5, 20]))
+        fleet.crash(name)
+    assert fleet.overdue == 2
+    fleet.damaged = set()
+    fleet.start("new")
+    assert fleet.run(60) == [12, 13, 13, 13, 13]
+
+
+def test_loads_that_outlast_the_timeout_all_end(seed):
+    model = Model(64, seed)
+    model.start(*names(4), load_s=3 * TIMEOUT_S)
+    assert model.run(15 * TIMEOUT_S) == [16] * 4
+    model.start("w3", load_s=3 * TIMEOUT_S)
+    assert model.run(15 * TIMEOUT_S) == [16] * 4
+    model.run(3 * TIMEOUT_S)
+    assert model.writes == 0
+
+
+def test_damaged_partitions_keep_no_new_worker_from_its_share(seed):
+    model = Model(256, seed)
+    model.start(*names(3))
+    model.run(20)
+    model.damaged = {model.stored.shares[name][-3] for name in names(2)}
+    model.start("new")
+    assert model.run(30) == [62, 64, 64, 64]
+    model.start("newer")
+    assert model.run(30)[0] >= 49
+
+
+@pytest.mark.parametrize("weight", [1e-320, 8192, 1e308])
+def test_any_weights_count(weight):
+    found = [(name.encode(), b'{"weight": %r}' % weight) for name in names(4)]
+    model = Model(64, 0)
+    for name, each in Members(found, 64).weights.items():
+        model.start(name, weight=each)
+    sizes = model.run(10)
+    assert (len(sizes), sum(sizes)) == (4, 64)
+    assert weight < 1 or sizes == [16] * 4
 
 
 def test_two_workers_that_have_fallen_sick_keep_their_shares_and_no_more(fleet):

@@ -207,6 +207,6 @@ def test_all_limits_are_there_although_only_those_of_placement_are_loaded() -> N
         "from ringleader import limits",
         "print('SHARDS_MAX' in dir(limits), hasattr(limits, 'UNKNOWN_MAX'))",
         "from ringleader.limits import *",
-        "print(SHARDS_MAX == limits.SHARDS_MAX, POINTS_MAX == limits.POINTS_MAX, CELL_NEWS_S > 0)",
+        "print(SHARDS_MAX == limits.SHARDS_MAX, POINTS_MAX == limits.POINTS_MAX, CLIENTS_MAX > 0)",
     )
     assert said.split() == ["True", "False", "True", "True", "True"]

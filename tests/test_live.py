@@ -21,7 +21,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.store_parts import redis_server
 
-from ringleader import HashRing, Node, errors, limits, live, open_mapped, save_mapped
+from ringleader import HashRing, Node, Replicas, errors, limits, live, open_mapped, save_mapped
 from ringleader.live import entries, store
 
 PATIENCE_S = 60
@@ -250,8 +250,8 @@ def test_a_slow_or_failing_callback_delays_nothing(
 def test_stale_after_an_error_and_in_silence(
     client: Client, ring: live.LiveRing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    clock = [store.now()]
-    monkeypatch.setattr(store, "now", lambda: clock[0])
+    clock = [store.elapsed_s()]
+    monkeypatch.setattr(store, "elapsed_s", lambda: clock[0])
     client.answer = ConnectionError()
     until(lambda: ring.stale)
     assert ring.names == ("a", "b")
@@ -310,3 +310,17 @@ def test_it_is_imported_on_demand_and_needs_no_extra() -> None:
         from ringleader import live
     """
     subprocess.run([sys.executable, "-c", source], check=True)
+
+
+def test_a_running_ring_goes_on_answering_when_a_second_datacenter_joins(
+    client: Client, ring: live.LiveRing, caplog: pytest.LogCaptureFixture
+) -> None:
+    client.answer = {**client.answer, b"c": b'{"dc": "us"}'}
+    until(lambda: "c" in ring.names)
+    wanted = HashRing(["a", "b", "c"], vnodes=8).get_nodes("k", 2)
+    assert ring.copy().snapshot().get_nodes("k", 2) == wanted
+    assert not caplog.records
+    assert ring.get_nodes("k", 2) == ring.copy().get_nodes("k", Replicas(2)) == wanted
+    assert ["next start" in record.message for record in caplog.records] == [True]
+    with live.from_store(client, "caches") as started, pytest.raises(errors.PolicyError):
+        started.get_nodes("k", 2)

@@ -100,10 +100,15 @@ def commands(group: click.Group, path: str) -> Iterator[tuple[str, click.Command
 
 def test_every_command_and_option_is_in_the_reference() -> None:
     page = (REFERENCE / "cli.md").read_text(encoding="utf-8")
+    page, common = page.split("\n## Common options\n")
     _, *parts = re.split(r"^#+ (ringleader .*)$", page, flags=re.M)
     sections = dict(zip(parts[::2], parts[1::2], strict=True))
     for path, command in commands(app, "ringleader"):
         rows = " ".join(re.findall(r"^\| `(-.*?)` \|", sections[path], re.M))
+        for line in re.findall(r"^\[Common options\]\S+ (.*)", sections[path], re.M):
+            for name in re.findall(r"`(.*?)`", line):
+                assert re.search(rf"^\| `{name}[ `]", common, re.M), name
+                rows += f" {name}"
         options = [it for it in command.params if isinstance(it, click.Option) and not it.hidden]
         for option in options:
             assert option.help, f"{path} {option.opts} has no help"

@@ -29,10 +29,9 @@ from bench.cluster.loads import AtMost, Times
 from bench.cluster.machine import cpu_seconds, wait_until_idle
 from bench.support.cases import scaled
 from bench.support.harness import Record
-from ringleader.node.local import SHARDS, SHARDS_OF_LARGER
 
 #: The shards, the keys and the rounds of each case.
-SIZES = scaled([(SHARDS_OF_LARGER, 100_000, 3), (SHARDS, 1_000_000, 1)], [(SHARDS, 2000, 2)])
+SIZES = scaled([(6, 100_000, 3), (1, 1_000_000, 1)], [(1, 2000, 2)])
 IMPORT, PIPE = "ringleader import", "redis-cli --pipe"
 
 

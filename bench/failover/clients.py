@@ -37,7 +37,7 @@ class Client:
             frameworks' programs, and {python} is the interpreter that has ringleader.
         db: the database that the manual gives it, or None if it is no client of the store.
         has_counterpart: whether it also runs against Redis.
-        pops_jobs: whether its worker takes a job with a pop, so that it needs `redeliver on`.
+        pops_jobs: whether its worker takes a job with a pop, so that it needs redelivery.
         must_run: whether a job that has not run counts as lost, although the store still has it.
         needs: the programs and files that it needs, as tests/support/needs.py names them.
     """

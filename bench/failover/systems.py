@@ -125,7 +125,7 @@ def _wait_until_ready(cluster: Cluster, dc: str) -> None:
 class Ringleader(System):
     """A node in each datacenter, and beside it a member of a replicated class."""
 
-    #: Whether the queues' databases get `redeliver on`, as the manual asks.
+    #: Whether the queues' databases keep the default, and redeliver.
     redelivers = True
 
     def start(self) -> None:
@@ -141,8 +141,8 @@ class Ringleader(System):
                 connection.call("SELECT", db)
                 wait_until(lambda: connection.call("SET", "created", 1) == b"OK", f"database {db}")
         for client in map(CLIENTS.__getitem__, self.clients):
-            if client.pops_jobs and self.redelivers:
-                store.admin(f"{WITNESS}-1", "set", "--db", str(client.db), "redeliver", "on")
+            if client.pops_jobs and not self.redelivers:
+                store.admin(f"{WITNESS}-1", "set", "--db", str(client.db), "redeliver", "off")
 
     def _secret_file(self, name: str, secret: str) -> str:
         (path := self.directory / f"{name}.secret").touch(0o600)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from bench.lookups import columns
+from bench.lookups import columns, without_simd
 from bench.support import yardstick
 from bench.support.cases import (
     LEVELS,
@@ -55,6 +55,11 @@ def ours(name: str, on: HashRing, keys: np.ndarray, level: str) -> Contestant | 
     return Contestant(name, lambda: on.lookup(keys, out), len(keys), "ours", turn=turn)
 
 
+def in_buckets(form: int, node_count: int) -> Contestant | Absent:
+    on = ring(node_count)
+    return columns.NUMBA_BUCKETS[form].enter(on.tokens, on.token_owners, words(KEYS)[:PEER_KEYS])
+
+
 @pytest.mark.parametrize("size", RINGS)
 def test_bulk_u64(compare: Compare, size: str) -> None:
     node_count, goals = RINGS[size]
@@ -63,6 +68,7 @@ def test_bulk_u64(compare: Compare, size: str) -> None:
     tokens, owners = on.tokens, on.token_owners
     # Polars and DuckDB are far behind numba, and need all keys to keep their threads busy.
     threaded = [] if ONLY_PAGE else [columns.POLARS, columns.DUCKDB]
+    plain = range(len(columns.NUMBA_BUCKETS)) if size == "medium" else ()
     compare(
         Case(
             f"Look up an array of {KEYS:,} integers, {node_count:,} nodes",
@@ -75,6 +81,7 @@ def test_bulk_u64(compare: Compare, size: str) -> None:
                 columns.NUMPY.enter(tokens, owners, keys[: PEER_KEYS // 4]),
                 columns.NUMBA.enter(tokens, owners, keys[:PEER_KEYS]),
                 *(it.enter(tokens, owners, keys[:PEER_KEYS]) for it in columns.NUMBA_BUCKETS),
+                *(without_simd.peer(in_buckets, at, node_count) for at in plain),
                 *(peer.enter(tokens, owners, keys) for peer in threaded),
             ],
             goals,

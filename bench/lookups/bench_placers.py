@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from bench.lookups import loops
+from bench.lookups import loops, without_simd
 from bench.lookups.splitmix import MULTIPLIER_1, MULTIPLIER_2, splitmix_column
 from bench.support import peers, yardstick
 from bench.support.cases import LEVELS, at_level, names, sample, scaled, user_keys, words
@@ -52,7 +52,7 @@ COLUMNS: dict[str, tuple[str, Callable[[], Any], list[Goal]]] = {
     "rendezvous-weighted": (
         "100 weighted nodes",
         lambda: Rendezvous(weighted(100)),
-        [Faster(5, NUMBA), Faster(1, NUMBA, PLAIN)],
+        [Faster(5, NUMBA), Faster(1, NUMBA + without_simd.SUFFIX, PLAIN)],
     ),
     "rendezvous-1000": ("1,000 nodes", lambda: Rendezvous(names(1_000)), []),
     "rendezvous-skeleton": (
@@ -133,6 +133,7 @@ def test_column(compare: Compare, which: str) -> None:
     nodes, make, goals = COLUMNS[which]
     on, keys = make(), words(KEYS)
     is_flat = which.startswith("rendezvous") and which != "rendezvous-skeleton"
+    is_weighted = which == "rendezvous-weighted"
     fewer = keys[: KEYS // 8] if is_flat else keys  # for those that take long for a key
     compare(
         Case(
@@ -143,7 +144,12 @@ def test_column(compare: Compare, which: str) -> None:
                 ours("ringleader, with AVX2", on, keys, "avx2"),
                 ours(PLAIN, on, fewer, "scalar"),
                 *([in_numba(on, fewer)] if is_flat else []),
-                *([in_numba(on, fewer, True)] if which == "rendezvous-weighted" else []),
+                *([in_numba(on, fewer, True)] if is_weighted else []),
+                *(
+                    without_simd.peer(in_numba, on, fewer, it)
+                    for it in (False, True)
+                    if is_weighted
+                ),
                 *yardstick.floors(keys),
             ],
             goals,

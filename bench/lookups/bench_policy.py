@@ -85,7 +85,7 @@ def driver(on: HashRing) -> Driver | Absent:
 def verified(on: HashRing, keys: Any, rows: Any) -> None:
     """By the definition, on the order in which a walk meets all nodes."""
     for key, row in zip(keys[:SAMPLE_KEYS], rows, strict=False):
-        order = [on.node(name) for name in on.get_nodes(key, len(on))]
+        order = [on.node(name) for name in [on[key], *on.handoffs(key, 1)]]
         assert [on.nodes[at] for at in row] == POLICY.choose(order)
 
 

@@ -148,7 +148,7 @@ def test_retry(compare: Compare, way: str) -> None:
     keys, small = user_keys(CALLS // 10), f"the same on {NODES} nodes"
 
     def lap_on(count: int) -> Callable[[], Any]:
-        on = HashRing(zoned(count))
+        on = HashRing(names(count) if way == "get_nodes" else zoned(count))
         owner = partial(placement.ShuffleShards(on, 4).get_node, "acme")
         retry, failed = RETRIES[way](on), list(map(owner if "subset" in way else on.get_node, keys))
         return lambda: list(map(retry, keys, failed))

@@ -13,6 +13,7 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
+from bench.lookups import without_simd
 from bench.lookups.loops import FOR_EACH_KEY, subscript_loop
 from bench.lookups.splitmix import GAMMA, splitmix_column
 from bench.support import peers, yardstick
@@ -249,8 +250,13 @@ def test_multiprobe(compare: Compare) -> None:
                 *ours(multi, keys, owners),
                 *yardstick.floors(keys),
                 multiprobe_in_numba(multi, keys),
+                without_simd.peer(multiprobe_in_numba, multi, keys),
             ],
-            [AtMost(60), Faster(2, "numba"), Faster(1, "numba", FORCED["scalar"])],
+            [
+                AtMost(60),
+                Faster(2, "numba"),
+                Faster(1, "numba" + without_simd.SUFFIX, FORCED["scalar"]),
+            ],
         )
     )
 

@@ -1,7 +1,6 @@
-"""The cache of decoded values and the sweep of a `Table`, beside release 0.6.0 and a baseline.
+"""The cache of decoded values and the sweep of a `Table`, beside a baseline.
 
-Each release runs `cache_member.py` in a process of its own, and they take turns. The release is
-compiled once, which takes a few minutes.
+`cache_member.py` runs in a process of its own.
 """
 
 from __future__ import annotations
@@ -12,13 +11,11 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from bench.cluster.loads import Times, TimesResult
-from bench.objects.bench_objects import OURS, Goal, Row, verdict
-from bench.objects.bench_plain import Ask, programs
+from bench.objects.bench_objects import OURS, Goal, Row
+from bench.objects.bench_plain import Ask, program, report
 from bench.support.cases import scaled
 from bench.support.harness import Record
 
-RELEASE, COMMIT = "ringleader 0.6.0", "8da516cc"
 ROUNDS = scaled(3, 1)
 OBJECTS, ORDERS = scaled(100, 2), scaled(30_000, 100)
 SETS, RECORDS = scaled(1000, 10), scaled(100_000, 1000)
@@ -70,34 +67,27 @@ CASES = {
 }
 
 
-def report(record: Record, name: str, row: Row, values: dict[str, list[float]]) -> None:
-    entries = {it: Times(it, values[it], kind="ours" if it == OURS else "floor") for it in values}
-    verdicts = [verdict(row, goal, entries) for goal in row.goals]
-    found = TimesResult(row.title, row.unit, [*entries.values()], [], verdicts)
-    record(f"times of {name}", found.as_json(), found.seconds())
-
-
 @pytest.fixture(scope="module")
-def contestants() -> Iterator[dict[str, Ask]]:
-    with programs("cache_member.py", RELEASE, COMMIT) as started:
+def ask() -> Iterator[Ask]:
+    with program("cache_member.py") as started:
         yield started
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_cpu_time(record: Record, contestants: dict[str, Ask], name: str) -> None:
+def test_cpu_time(record: Record, ask: Ask, name: str) -> None:
     case, values = CASES[name], defaultdict(list)
-    turns = [(own, ask, case.request) for own, ask in contestants.items()]
+    turns = [(OURS, case.request)]
     if case.baseline:
-        turns.insert(1, (case.baseline, contestants[OURS], case.baseline_request))
+        turns.append((case.baseline, case.baseline_request))
     for turn in range(ROUNDS):
-        for own, ask, request in turns[:: -1 if turn % 2 else 1]:
+        for own, request in turns[:: -1 if turn % 2 else 1]:
             values[own].append(ask(*request))
     goals = (Goal(case.bound, case.baseline),) if case.baseline else ()
     report(record, name, Row(case.title, "ms", goals), values)
 
 
 def test_deleted_objects(record: Record) -> None:
-    with programs("cache_member.py", RELEASE, COMMIT) as new:  # only a new process shows its growth
-        values = {own: [ask("deleted", OBJECTS)] for own, ask in new.items()}
+    with program("cache_member.py") as new:  # only a new process shows its growth
+        values = {OURS: [new("deleted", OBJECTS)]}
     title = f"Memory left by {OBJECTS} deleted objects of 2,000 records"
     report(record, "deleted", Row(title, "MiB", (Goal(10),)), values)

@@ -1,4 +1,4 @@
-"""A realistic replicated object: reservations beside PySyncObj, and batches beside release 0.7.0.
+"""A realistic replicated object: reservations beside PySyncObj, and batches.
 
 A reservation checks and changes one of many records, and adds another. Three processes replicate
 the inventory and make the calls, as in `bench_objects.py`.
@@ -9,14 +9,13 @@ runs it in `cache_member.py`, and the figure is its CPU time.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator
 
 import pytest
 
-from bench.objects.bench_cache import report
 from bench.objects.bench_objects import (
     DEFAULT_PEER,
+    OURS,
     TIE,
     TUNED_PEER,
     TURN_SECONDS,
@@ -28,7 +27,7 @@ from bench.objects.bench_objects import (
     measure,
     result,
 )
-from bench.objects.bench_plain import Ask, programs
+from bench.objects.bench_plain import Ask, program, report
 from bench.objects.group import running
 from bench.support.cases import scaled
 from bench.support.harness import Record
@@ -44,7 +43,6 @@ ROWS = {
     "cpu": Row("CPU time of all members for one of those", "µs", (Goal(TIE, TUNED_PEER),)),
 }
 
-RELEASE, COMMIT = "ringleader 0.7.0", "63fb26fa"
 BATCH_ROUNDS, ACCOUNTS, PAYMENTS = scaled(3, 1), scaled(50_000, 200), scaled(1000, 100)
 #: The field, and how its type is called.
 FIELDS = {"ledger": "`Table`", "rows": "`dict`"}
@@ -69,8 +67,8 @@ def test_reservations(record: Record) -> None:
 
 
 @pytest.fixture(scope="module")
-def releases() -> Iterator[dict[str, Ask]]:
-    with programs("cache_member.py", RELEASE, COMMIT) as started:
+def ask() -> Iterator[Ask]:
+    with program("cache_member.py") as started:
         yield started
 
 
@@ -78,16 +76,11 @@ def releases() -> Iterator[dict[str, Ask]]:
 @pytest.mark.parametrize(
     ("check", "percent"), [("first", 0), ("first", 50), ("helper", 1), ("helper", 50)]
 )
-def test_batch(
-    record: Record, releases: dict[str, Ask], field: str, check: str, percent: int
-) -> None:
-    values = defaultdict(list)
-    for round_number in range(BATCH_ROUNDS):
-        for name in [*releases][:: -1 if round_number % 2 else 1]:
-            values[name].append(releases[name]("batch", field, ACCOUNTS, PAYMENTS, check, percent))
+def test_batch(record: Record, ask: Ask, field: str, check: str, percent: int) -> None:
+    values = [ask("batch", field, ACCOUNTS, PAYMENTS, check, percent) for _ in range(BATCH_ROUNDS)]
     failures = {"first": "fail a simple check", "helper": "fail in a helper"}[check]
     title = (
         f"{PAYMENTS:,} atomic payments in one call, {FIELDS[field]} of {ACCOUNTS:,} records, "
         + (f"{percent}% {failures}" if percent else "none fails")
     )
-    report(record, f"{field} {check} {percent}", Row(title, "ms"), values)
+    report(record, f"{field} {check} {percent}", Row(title, "ms"), {OURS: values})

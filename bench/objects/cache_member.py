@@ -1,4 +1,4 @@
-"""One member for the suites `cache` and `inventory`. Any release from 0.6.0 on can run this file.
+"""One member for the suites `cache` and `inventory`.
 
 Each line of the input has the name of a method of `Measures` and its arguments, and the answer is
 its result: milliseconds of CPU time, or MiB.

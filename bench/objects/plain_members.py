@@ -1,4 +1,4 @@
-"""Three members in one process, whose class has only plain types. Any release can run this file.
+"""Three members in one process, whose class has only plain types.
 
 Each line of the input is `[method, count, calls]`. The answer is the CPU seconds of all members for
 one call, on an object with `count` records.

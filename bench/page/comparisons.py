@@ -9,7 +9,7 @@ from math import comb, inf
 from statistics import median
 from typing import Any, Literal
 
-from bench.page.contents import ONLY_PEER, is_shown
+from bench.page.contents import ONLY_PEER, WITHOUT_SIMD, is_shown
 
 #: A lead or a loss is at least this factor in the median. A tie has its whole interval within it.
 MARGIN = 1.05
@@ -153,6 +153,8 @@ def comparisons(benchmark: dict[str, Any]) -> Iterator[Comparison]:
             if is_shown(case, each.name):
                 title = row.title + each.name.removeprefix("ringleader")
                 rivals = [it for it in peers if ONLY_PEER.get(each.name) in (None, it.name)]
+                if each.name.endswith(WITHOUT_SIMD):
+                    rivals = [it for it in peers if it.name.endswith(WITHOUT_SIMD)]
                 yield replace(row, key=each.name, title=title, ours=each, others=rivals)
 
 

@@ -50,6 +50,7 @@ HOT_PATHS = Section(
         "vnodes/load[10000]",
         "vnodes/set_nodes",
         "log/append",
+        "log/append_uneven",
         "log/append_array",
         "log/append_to_new",
         "log/append_durably",
@@ -116,6 +117,7 @@ SECTIONS = (
             "routing/exclude_array[ring-1]",
             "replicas/get_nodes",
             "replicas/lookup_replicas",
+            "replicas/group_keys",
             "policy/get_nodes",
             "compiled/one_key",
             "compiled/second_thread",
@@ -199,6 +201,7 @@ SECTIONS = (
 
 #: The sections of the full tables that are each measured by a run of their own, by their suites.
 SEPARATE = {
+    "driver": "A service on AsyncDriver",
     "sizes": "Large objects",
     "plain": "Plain types",
     "cache": "The cache and sweeps",
@@ -224,6 +227,8 @@ VARIANTS = {
 }
 #: The only peer of such a form, which has the same client. Other forms meet all peers.
 ONLY_PEER = {WITH_KAZOO: "ZooKeeper"}
+#: A form whose name ends so meets only the peers whose names do.
+WITHOUT_SIMD = ", without SIMD"
 
 
 @dataclass(frozen=True)

@@ -57,9 +57,9 @@ def batches_of(size: int) -> list[list[bytes]]:
 
 
 def copying(sources: Sequence[bytes]) -> Contestant:
-    size = len(sources[0])
-    target = memoryview(bytearray(size * len(sources)))
-    places = [(slice(at * size, (at + 1) * size), it) for at, it in enumerate(sources)]
+    starts = [0, *itertools.accumulate(map(len, sources))]
+    target = memoryview(bytearray(starts[-1]))
+    places = [(slice(at, at + len(it)), it) for at, it in zip(starts, sources, strict=False)]
 
     def lap() -> int:
         for place, source in places:
@@ -143,8 +143,20 @@ def appending(
 
 @pytest.mark.parametrize("size", [1, 1024])
 def test_append(compare: Compare, size: int) -> None:
-    batches = batches_of(size)
+    compare(appending("`Log.append` of a list", size, with_lists_of(batches_of(size))))
 
+
+def test_append_uneven(compare: Compare) -> None:
+    """A command has 1 to 512 bytes, so the processor cannot foresee the length of its copy."""
+    size, random = 1024, Random(SEED)
+    batches = [
+        [random.randbytes(random.randint(1, 512)) for _ in range(size)]
+        for _ in range(ENTRIES // size)
+    ]
+    compare(appending("`Log.append` of a list of uneven sizes", size, with_lists_of(batches)))
+
+
+def with_lists_of(batches: list[list[bytes]]) -> list[Contestant]:
     def with_tuples() -> int:
         entries: list[tuple[int, bytes]] = []
         for batch in batches:
@@ -159,14 +171,13 @@ def test_append(compare: Compare, size: int) -> None:
             commands += batch
         return len(commands)
 
-    contestants = [
+    return [
         leading("ringleader", Log(), batches),
         Contestant(LISTS, with_lists, ENTRIES),
         Contestant("Python list of tuples", with_tuples, ENTRIES),
         leading(REFERENCE, reference.Log(), batches),
         copying([b"".join(batch) for batch in batches]),
     ]
-    compare(appending("`Log.append` of a list", size, contestants))
 
 
 @pytest.mark.parametrize("form", ["rows", "ragged"])

@@ -55,6 +55,7 @@ SERVICES = {
     "writes": "Writes with shards and snapshots",
     "locks": "The lock service",
     "objects": "Replicated objects",
+    "driver": "A service on AsyncDriver",
     "inventory": "Reservations and batches of replicated objects",
     "sizes": "Large replicated objects",
     "plain": "Replicated objects with plain types",

@@ -13,7 +13,9 @@ from generators.public import ALL, INTRODUCTION, PAGES, Entry, Page
 from generators.signatures import signature
 from generators.source import Definition, Module
 
-NOTICE = "<!-- `python docs/generate.py` writes this page from the docstrings. Do not edit it. -->"
+NOTICE = "<!-- Written by docs/generate.py; do not edit. -->"
+#: What follows this line in a docstring is for the readers of the code.
+NOTES = "\n\nImplementation notes\n"
 #: The name of a class in backticks. Other code is matched too, so that it is passed over whole.
 CLASS_NAME = re.compile(r"```.*?```|`((?:[a-z_]+\.)*[A-Z]\w+)`|`[^`]*`", re.S)
 
@@ -30,6 +32,12 @@ class Item:
     hidden: str = ""
     members: dict[str, Definition] = field(default_factory=dict)
     without: tuple[str, ...] = ()
+    like: str = ""
+
+    def key(self, name: str) -> tuple[str, ...]:
+        """All that the reference says about a member, and the pages that may share that."""
+        member = self.members[name]
+        return self.page.twin or self.page.name, name, signature(name, member), member.doc
 
     @property
     def file(self) -> str:
@@ -51,14 +59,20 @@ class Reference:
         self.items = [item for items in self.sections.values() for item in items]
         for page in pages:
             _qualify(page, [item for item in self.items if item.page is page])
-        # A method is described under the class that defines it. If that class is private, the
-        # method is described under the first class of the page that inherits it.
-        self.homes: dict[tuple[str, Definition], Item] = {}
+        # Members with the same name, signature and docstring are described once: under the first
+        # class that defines such a member, or else under the first that inherits one.
+        self.homes: dict[tuple[str, ...], Item] = {}
         for own_only in (True, False):
             for item in self.items:
                 for name, member in item.members.items():
                     if not own_only or item.target.members.get(name) is member:
-                        self.homes.setdefault((item.page.name, member), item)
+                        self.homes.setdefault(item.key(name), item)
+
+    def _home(self, item: Item, name: str) -> Item:
+        """The class under which a member is described."""
+        if item.like:
+            return next(it for it in self.items if it.path == item.like and name in it.members)
+        return self.homes[item.key(name)]
 
     def docs(self) -> dict[str, str]:
         """The docstring of each public name, by its import path."""
@@ -108,8 +122,11 @@ class Reference:
         blocks.append("\n".join(contents))
         for section in page.sections:
             blocks += [f"## {section.title}", _filled(section.text)]
-            for item in self.sections[page.name, section.title]:
-                blocks += self._item(item, "###") if item.file == page.name else self._brief(item)
+            items = self.sections[page.name, section.title]
+            blocks.append("\n".join(self._brief(it) for it in items if it.file != page.name))
+            for item in items:
+                if item.file == page.name:
+                    blocks += self._item(item, "###")
         return "\n\n".join(filter(None, blocks)) + "\n"
 
     def _class_page(self, item: Item) -> str:
@@ -117,33 +134,38 @@ class Reference:
         package = f"This class belongs to [{item.page.title}]({item.page.name}.md)."
         return "\n\n".join(filter(None, [NOTICE, title, package, *blocks])) + "\n"
 
-    def _brief(self, item: Item) -> Iterator[str]:
+    def _brief(self, item: Item) -> str:
         """What the package's page says about a class that has a file of its own."""
-        yield f"### `{item.title}`"
-        yield markup.from_docstring(item.target.doc.partition("\n\n")[0])
-        yield f"{_link(item.title, item, item.page.name)} has a page of its own."
+        summary = markup.from_docstring(item.target.doc.partition("\n\n")[0])
+        return _filled(f"- {_link(item.title, item, item.page.name)}: {summary}", "  ")
 
     def _item(self, item: Item, level: str) -> Iterator[str]:
         yield f"{level} `{item.title}`"
         if isinstance(item.target, Definition):
             package, _, name = item.path.rpartition(".")
             code = signature(name, item.target, constructor=item.constructor, hidden=item.hidden)
-            if source.module(package):
+            if source.module(package) and package != item.page.module:  # else the title names it
                 code = f"from {package} import {name}\n\n{code}"
-            yield markup.fenced(code, "python")
+            if code != f"class {name}":
+                yield markup.fenced(code, "python")
         yield self._described(item, item.target.doc)
         elsewhere: dict[Item, list[str]] = {}
-        for name, member in item.members.items():
-            elsewhere.setdefault(self.homes[item.page.name, member], []).append(name)
+        for name in item.members:
+            elsewhere.setdefault(self._home(item, name), []).append(name)
         own = elsewhere.pop(item, [])
         for home, names in elsewhere.items():
             links = ", ".join(_link(name, home, item.file, name) for name in names)
-            yield _filled(f"`{item.title}` shares these members with `{home.title}`: {links}.")
+            other = home.title if home.page is item.page else home.path
+            yield _filled(f"Members as in `{other}`: {links}.")
         for name in own:
             yield f"{level}# `{item.title}.{name}`"
-            if (code := signature(name, item.members[name])) != name:
+            code = signature(name, item.members[name])
+            text = self._described(item, item.members[name].doc)
+            if code.startswith(f"{name}: "):  # an attribute, whose name is in the heading
+                text = f"`{code.removeprefix(f'{name}: ')}`. {text}"
+            elif code != name:
                 yield markup.fenced(code, "python")
-            yield self._described(item, item.members[name].doc)
+            yield text
 
     def _described(self, item: Item, doc: str) -> str:
         """A docstring as Markdown, in which the names of other public classes are links."""
@@ -154,7 +176,7 @@ class Reference:
                 return found[0]
             return _link(found[1], meant, item.file)
 
-        return CLASS_NAME.sub(linked, markup.from_docstring(doc))
+        return CLASS_NAME.sub(linked, markup.from_docstring(doc.partition(NOTES)[0]))
 
     def _meant(self, name: str, page: Page) -> Item | None:
         """The one item that a name can mean. Only errors need no module on another page."""
@@ -177,6 +199,7 @@ def _items(page: Page, entry: Entry) -> Iterator[Item]:
         )
         if isinstance(target.node, ast.ClassDef):
             item.members, item.without = _members(target, entry), tuple(entry.without.split())
+            item.like = entry.like
         yield item
         return
     if entry.path != page.module:

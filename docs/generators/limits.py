@@ -35,6 +35,8 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "a live ring": "{LIVE_POINTS_MAX} points, and {LIVE_ENTRY_BYTES_MAX} for each member",
             "the partitions of exclusive owners": "{LIVE_PARTITIONS_MAX}",
             "a line in a file of keys": "{FILE_LINE_BYTES_MAX}",
+            "a list of nodes for `--nodes-file`": "{NODES_FILE_BYTES_MAX}",
+            "a ring file in TOML": "{RING_FILE_BYTES_MAX}",
             "the datacenters in a model of availability": "{AVAILABILITY_DATACENTERS_MAX}",
         },
     ),
@@ -92,7 +94,7 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "its text": "{LUA_TEXT_BYTES_MAX}",
             "its memory": "{LUA_MEMORY_BYTES_MAX}",
             "its writes, and again the data that it adds": "{SCRIPT_BYTES_MAX}",
-            "its writes in a transaction across shards": "{RELEASED_COMMANDS_MAX} commands, or "
+            "its writes in a transaction across shards": "{SCRIPT_ENTRY_WRITES_MAX} commands, or "
             "{TRANSACTION_BYTES_MAX}",
             "the reply to one of its calls": "{LUA_REPLY_ITEMS_MAX} elements",
             "its calls of `PUBLISH`": "{SCRIPT_MESSAGES_MAX}",
@@ -140,7 +142,7 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "{CELL_SEQUENCERS_MAX} sequencers, {CELL_MULTI_ACL_BYTES_MAX} of ACLs, one new quota",
             "the levels of a path with a quota": "{CELL_QUOTA_DEPTH_MAX}",
             "a lock-delay": "{CELL_DELAY_MS_MAX}",
-            "the slots that `ringleader lock --once` remembers for a lock": "{ONCE_SLOTS_MAX}",
+            "the slots that `once` and `--once` remember for a lock": "{ONCE_SLOTS_MAX}",
             "the name of such a slot": "{ONCE_SLOT_BYTES_MAX}",
         },
     ),

@@ -1,6 +1,6 @@
 """The public names of the package, in the order in which the reference shows them.
 
-A name that is listed here is a promise: later releases keep it and its import path.
+This is the only list of them. `INTRODUCTION` says what is promised for a name that is listed here.
 """
 
 from __future__ import annotations
@@ -10,9 +10,29 @@ from dataclasses import dataclass
 #: Stands for every member whose name does not begin with an underscore.
 ALL = "*"
 
+#: The members through which the runtime and the parts of a core work together.
+_CORE_HOOKS = (
+    "terms_stay beat beat_answered take_messages round_acked quorum_due slack_ticks "
+    "disk_slack_ticks disk_silent_ticks retention_used renew_lease limit_lease postpone_yielding "
+    "write_off membership_at chosen_beyond is_membership_durable pending_membership"
+)
+_CORE = (
+    "status change_config is_changing role commit applying last_applied stable round transferee "
+    "repairing uncommitted_bytes has_lease deadline heard disk_hangs tick step campaign compact "
+    "copying read_index set_priorities transfer propose forward has_ready ready advance persisted "
+    "applied founding"
+)
+_DRIVER_HOOKS = "defers on_wake abandon_snapshot is_idle restart_timeouts"
+#: `Disk` and `Storage` describe these methods for all classes that have them.
+_DISK = "names create append sync sync_names settle rewrite open truncate rename delete"
+_STORAGE = "failed load write takes_snapshots save_snapshot open_snapshot"
+_GROUP_HOOKS = (
+    "stored_commit save_pieces idle may_snapshot on_discard close_snapshot frees_segment unpin"
+)
+
 INTRODUCTION = """\
-These pages describe every public class and function. The names on them are stable: later releases
-keep them and their import paths.
+These pages describe every public class and function. A program that uses them keeps working with
+the next release, unless its users gain from a break. The changelog then has the step to take.
 
 All other names are private and can change. That includes everything in `ringleader.runtime`,
 `ringleader.services`, `ringleader.node`, `ringleader.sim.scenarios`, `ringleader.cli`,
@@ -31,6 +51,7 @@ class Entry:
         without: the members that are left out on purpose. A test finds any other that is missing.
         constructor: False for a class whose instances only the package creates.
         hidden: the arguments of the constructor that are left out.
+        like: the import path of the class that describes all members of this protocol.
     """
 
     path: str
@@ -39,6 +60,7 @@ class Entry:
     without: str = ""
     constructor: bool = True
     hidden: str = ""
+    like: str = ""
 
 
 @dataclass(frozen=True)
@@ -57,6 +79,7 @@ class Page:
         module: the module whose docstring opens the page. Without one, the summary opens it.
         qualified: whether every heading includes the name of the module.
         by_class: whether each class that has methods gets a file of its own.
+        twin: an earlier page, to which this one refers for the members that both have.
     """
 
     name: str
@@ -67,6 +90,7 @@ class Page:
     module: str = ""
     qualified: bool = False
     by_class: bool = False
+    twin: str = ""
 
 
 PAGES = (
@@ -98,7 +122,7 @@ PAGES = (
                     Entry("ringleader.placement.load_ring"),
                     Entry("ringleader.placement.load_locator"),
                     Entry("ringleader.placement.locator_from_bytes"),
-                    Entry("ringleader.placement.Locator", ALL),
+                    Entry("ringleader.placement.Locator", ALL, like="ringleader.HashRing"),
                     Entry("ringleader.placement.BasicLocator", ALL),
                     Entry("ringleader.placement.Ranges", ALL),
                     Entry("ringleader.placement.Space"),
@@ -129,19 +153,9 @@ PAGES = (
             Section(
                 "Moving data",
                 (
-                    Entry(
-                        "ringleader.placement.located.Located",
-                        "diff",
-                        constructor=False,
-                        # The page of `HashRing` has these.
-                        without="nodes names nbytes node set_nodes update_node int_keys snapshot "
-                        "lookup lookup_names group_keys lookup_replicas handoffs local_first "
-                        "assign_bounded",
-                    ),
                     Entry("ringleader.placement.moved"),
                     Entry("ringleader.placement.Movement", ALL, constructor=False),
                     Entry("ringleader.placement.KeyMovement", "count share", constructor=False),
-                    Entry("ringleader.placement.plan.make_plan"),
                     Entry(
                         "ringleader.placement.Plan",
                         "phases transfer_count to_dict to_json",
@@ -160,7 +174,7 @@ PAGES = (
                     Entry("ringleader.placement.KeyTransfer", "select", constructor=False),
                     Entry("ringleader.placement.KeyDrop", "select", constructor=False),
                 ),
-                "Every locator has the method [`diff`](placement-located.md#locateddiff), which "
+                "Every locator has the method [`diff`](placement-hashring.md#hashringdiff), which "
                 "returns a `Movement`. See [how to move data](../../howto/move-data.md).",
             ),
             Section(
@@ -219,16 +233,11 @@ PAGES = (
                     Entry("ringleader.placement.Rebalance"),
                     Entry("ringleader.placement.partitions.Moves"),
                     Entry("ringleader.placement.PartitionStats", without="of of_replicas expected"),
-                    Entry(
-                        "ringleader.placement.partition_plan",
-                        "Topology server_of shares cells limits",
-                    ),
                 ),
             ),
             Section(
                 "Formats of other systems",
                 (
-                    Entry("ringleader.placement.IntKeyWarning"),
                     Entry("ringleader.placement.KetamaRing", ALL, inherited=True),
                     Entry("ringleader.placement.NginxRing", ALL, inherited=True),
                     Entry("ringleader.placement.EnvoyRing", ALL, inherited=True),
@@ -292,8 +301,7 @@ PAGES = (
         "ringleader.availability",
         summary="This package computes how often reads and writes succeed when nodes and "
         "datacenters fail.",
-        guides="See [how to estimate "
-        "availability](../../howto/move-data.md#estimate-availability).",
+        guides="See [how to estimate availability](../../howto/keys.md#estimate-availability).",
         sections=(
             Section(
                 "Models and quorums",
@@ -386,7 +394,13 @@ PAGES = (
                 "Running a core",
                 (
                     Entry("ringleader.consensus"),
-                    Entry("ringleader.consensus.Driver", ALL),
+                    Entry(
+                        "ringleader.consensus.Driver",
+                        "restoring close wake tick receive receive_all propose read reads_now "
+                        "change_config transfer pump take_snapshot",
+                        without=_DRIVER_HOOKS,
+                        hidden="slicer soon",
+                    ),
                     Entry("ringleader.consensus.load_core"),
                     Entry("ringleader.consensus.Outcome"),
                     Entry("ringleader.consensus.driver.Storage", ALL),
@@ -397,7 +411,20 @@ PAGES = (
                     Entry("ringleader.consensus.Membership", ALL),
                 ),
             ),
-            Section("With asyncio", (Entry("ringleader.consensus.aio", ALL),)),
+            Section(
+                "With asyncio",
+                (
+                    Entry("ringleader.consensus.aio"),
+                    Entry(
+                        "ringleader.consensus.aio.AsyncDriver",
+                        "run close wake tick",
+                        without=_DRIVER_HOOKS,
+                    ),
+                    Entry("ringleader.consensus.aio.propose"),
+                    Entry("ringleader.consensus.aio.read"),
+                    Entry("ringleader.consensus.aio.change_config"),
+                ),
+            ),
             Section("Settings", (Entry("ringleader.consensus.config.CoreConfig", "lease_ticks"),)),
             Section(
                 "The log",
@@ -424,8 +451,7 @@ PAGES = (
                 (
                     Entry(
                         "ringleader.consensus.quorum",
-                        "Majority Flexible Joint QuorumSystem AtLeast disjoint_pair "
-                        "committed_groups committed_joint_groups vote_groups",
+                        "Majority Flexible Joint QuorumSystem AtLeast",
                     ),
                 ),
             ),
@@ -444,7 +470,9 @@ PAGES = (
                 "The core",
                 (
                     Entry("ringleader.consensus.raft"),
-                    Entry("ringleader.consensus.Raft", ALL, inherited=True),
+                    Entry(
+                        "ringleader.consensus.Raft", f"{_CORE} quiesce wake", without=_CORE_HOOKS
+                    ),
                     Entry("ringleader.consensus.raft.Config", "lease_ticks"),
                     Entry("ringleader.consensus.raft.Status"),
                     Entry("ringleader.consensus.raft.PeerStatus"),
@@ -453,7 +481,12 @@ PAGES = (
             Section(
                 "Messages",
                 (
-                    Entry("ringleader.consensus.raft.messages", ALL, inherited=True),
+                    Entry(
+                        "ringleader.consensus.raft.messages",
+                        ALL,
+                        inherited=True,
+                        without="append_entries accepted",
+                    ),
                     Entry("ringleader.consensus.raft.wire", "encode decode"),
                     Entry("ringleader.consensus.wire"),
                     Entry("ringleader.consensus.wire.Codec", "encode decode"),
@@ -476,16 +509,17 @@ PAGES = (
         summary="This package has Multi-Paxos for a log, and single-decree Paxos for one value.",
         guides="See [when to choose Multi-Paxos](../driver.md#multi-paxos).",
         module="ringleader.consensus.paxos",
+        twin="raft",
         sections=(
             Section(
                 "The core",
                 (
                     Entry("ringleader.consensus.paxos"),
-                    Entry("ringleader.consensus.paxos.MultiPaxos", ALL, inherited=True),
+                    Entry("ringleader.consensus.paxos.MultiPaxos", _CORE, without=_CORE_HOOKS),
                     Entry("ringleader.consensus.paxos.Config"),
                     Entry("ringleader.consensus.paxos.Status"),
                     Entry("ringleader.consensus.paxos.PeerStatus"),
-                    Entry("ringleader.consensus.paxos.ballot", ALL),
+                    Entry("ringleader.consensus.paxos.ballot"),
                 ),
             ),
             Section(
@@ -494,12 +528,20 @@ PAGES = (
                     Entry(
                         "ringleader.consensus.paxos.messages",
                         ALL,
-                        without="Propose ProposeReply ReadReply ReadRequest TimeoutNow",
+                        without="Propose ProposeReply ReadReply ReadRequest TimeoutNow "
+                        "accept accepted",
                     ),
                     Entry("ringleader.consensus.paxos.wire", "encode decode"),
                 ),
             ),
-            Section("Single-decree Paxos", (Entry("ringleader.consensus.paxos.decree", ALL),)),
+            Section(
+                "Single-decree Paxos",
+                (
+                    Entry(
+                        "ringleader.consensus.paxos.decree", ALL, without="ROUND_JUMP_MAX TICKS_MAX"
+                    ),
+                ),
+            ),
         ),
     ),
     Page(
@@ -530,6 +572,7 @@ PAGES = (
         summary="This is the client of the lock service for asyncio.",
         guides="See [how to use locks](../../howto/locks.md).",
         module="ringleader.locks.aio",
+        twin="locks",
         sections=(
             Section(
                 "The client",
@@ -602,29 +645,36 @@ PAGES = (
                     Entry("ringleader.storage.wal"),
                     Entry(
                         "ringleader.storage.wal.Wal",
-                        ALL,
-                        without="segment_name is_segment_full roll",
+                        "load groups group drop flush mark",
+                        without="shrink is_saving idle segment_count pinned_segments batch_count "
+                        "waiting segment_name is_segment_full roll",
                         hidden="resumes",
                     ),
                     Entry(
                         "ringleader.storage.wal.GroupLog",
-                        ALL,
-                        without="close_snapshot frees_segment unpin",
+                        "stored_position mark",
+                        without=f"{_STORAGE} {_GROUP_HOOKS}",
                     ),
                     Entry(
                         "ringleader.storage.wal.GroupStorage",
-                        ALL,
-                        without="close_snapshot frees_segment unpin",
+                        "load",
+                        without=f"{_STORAGE} {_GROUP_HOOKS}",
                     ),
                     Entry("ringleader.storage.directory"),
                     Entry(
                         "ringleader.storage.directory.Directory",
-                        ALL,
-                        without="make_room make_room_for_snapshot",
+                        "fileno poll wait close",
+                        without=f"{_DISK} read_watermark write_watermark sync_watermark "
+                        "free_spares make_room make_room_for_snapshot",
                         hidden="frugal advice",
                     ),
                     Entry("ringleader.storage.files", "Disk Reader"),
-                    Entry("ringleader.storage.memory", "MemoryStorage MemoryDisk"),
+                    Entry("ringleader.storage.memory"),
+                    Entry(
+                        "ringleader.storage.memory.MemoryStorage",
+                        without=f"{_STORAGE} stored_position",
+                    ),
+                    Entry("ringleader.storage.memory.MemoryDisk", without=_DISK),
                     Entry(
                         "ringleader.storage.record.LogIdentity", without="to_bytes from_bytes tag"
                     ),
@@ -645,12 +695,8 @@ PAGES = (
                 (
                     Entry("ringleader.sim"),
                     Entry("ringleader.sim.user", "simulate Findings"),
-                    Entry("ringleader.sim.runner", "Settings Report Failure run run_many shrink"),
-                    Entry(
-                        "ringleader.sim.linearizability",
-                        "Operation Model RegisterModel Verdict check",
-                    ),
-                    Entry("ringleader.sim.transcript", "replay"),
+                    Entry("ringleader.sim.runner.Report", constructor=False),
+                    Entry("ringleader.sim.runner.Failure", constructor=False),
                 ),
             ),
         ),

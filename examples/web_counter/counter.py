@@ -7,8 +7,6 @@ from ringleader.replicated import command, query
 
 @dataclass
 class Counter:
-    __keep_objects__ = True
-
     total: int = 0
 
     @command

@@ -7,7 +7,8 @@ Each function takes one key:
     int, of Python or NumPy         hashed as 8 little-endian bytes; -2**63 ... 2**64-1
 
 Its `_column` form takes a column of keys (a list, an iterator, a NumPy array, an Arrow array or
-stream) and returns a NumPy array with the same digests.
+stream) and returns a NumPy array with the same digests. If you pass `out`, a C-contiguous array of
+that dtype and shape, it is filled and returned. `threads` is how many threads share the work.
 
 Do not use these functions for security. `siphash13` with a secret key only prevents others from
 choosing keys that collide.
@@ -105,21 +106,18 @@ def hash_column(
     `hash="murmur3"` is the first (low) half of `murmur3_x64_128`.
 
     Args:
-        keys: any column of keys.
         hash: one of `HASHES`.
         seed: see `resolve_hash`.
-        out: a C-contiguous uint64 array of shape (n,) that receives the hashes.
-        threads: how many threads share the work.
 
     Returns:
-        uint64, shape (n,); `out` itself when it was given.
+        uint64, shape (n,).
     """
     kind, low, high = resolve_hash(hash, seed)
 
     def kernel(column: columns.Column, result: npt.NDArray[np.uint64], lo: int, hi: int) -> None:
         _kernel.hash_column(column, kind, low, high, result, lo, hi)
 
-    return columns.compute(keys, kernel, np.uint64, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint64, out=out, threads=threads, by_value=True)
 
 
 def xxh3_64_column(
@@ -132,13 +130,10 @@ def xxh3_64_column(
     """`xxh3_64` of every key.
 
     Args:
-        keys: any column of keys.
         seed: 0 ... 2**64-1.
-        out: a C-contiguous uint64 array of shape (n,) that receives the hashes.
-        threads: how many threads share the work.
 
     Returns:
-        uint64, shape (n,); `out` itself when it was given.
+        uint64, shape (n,).
     """
     return hash_column(keys, "xxh3", seed, out=out, threads=threads)
 
@@ -153,13 +148,10 @@ def xxh64_column(
     """`xxh64` of every key.
 
     Args:
-        keys: any column of keys.
         seed: 0 ... 2**64-1.
-        out: a C-contiguous uint64 array of shape (n,) that receives the hashes.
-        threads: how many threads share the work.
 
     Returns:
-        uint64, shape (n,); `out` itself when it was given.
+        uint64, shape (n,).
     """
     return hash_column(keys, "xxh64", seed, out=out, threads=threads)
 
@@ -174,20 +166,19 @@ def murmur3_x64_128_column(
     """`murmur3_x64_128` of every key: its first half in column 0, its second in column 1.
 
     Args:
-        keys: any column of keys.
         seed: 0 ... 2**32-1.
-        out: a C-contiguous uint64 array of shape (n, 2) that receives the digests.
-        threads: how many threads share the work.
 
     Returns:
-        uint64, shape (n, 2); `out` itself when it was given.
+        uint64, shape (n, 2).
     """
     murmur3_x64_128(b"", seed)  # refuses it even when there are no keys
 
     def kernel(column: columns.Column, result: npt.NDArray[np.uint64], lo: int, hi: int) -> None:
         _kernel.murmur3_x64_128_column(column, seed, result, lo, hi)
 
-    return columns.compute(keys, kernel, np.uint64, width=2, out=out, threads=threads)
+    return columns.compute(
+        keys, kernel, np.uint64, width=2, out=out, threads=threads, by_value=True
+    )
 
 
 def murmur3_x86_32_column(
@@ -200,20 +191,17 @@ def murmur3_x86_32_column(
     """`murmur3_x86_32` of every key.
 
     Args:
-        keys: any column of keys.
         seed: 0 ... 2**32-1.
-        out: a C-contiguous uint32 array of shape (n,) that receives the digests.
-        threads: how many threads share the work.
 
     Returns:
-        uint32, shape (n,); `out` itself when it was given.
+        uint32, shape (n,).
     """
     murmur3_x86_32(b"", seed)  # refuses it even when there are no keys
 
     def kernel(column: columns.Column, result: npt.NDArray[np.uint32], lo: int, hi: int) -> None:
         _kernel.murmur3_x86_32_column(column, seed, result, lo, hi)
 
-    return columns.compute(keys, kernel, np.uint32, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint32, out=out, threads=threads, by_value=True)
 
 
 def siphash13_column(
@@ -226,13 +214,10 @@ def siphash13_column(
     """`siphash13` of every key.
 
     Args:
-        keys: any column of keys.
         key: 16 bytes that nobody else knows.
-        out: a C-contiguous uint64 array of shape (n,) that receives the hashes.
-        threads: how many threads share the work.
 
     Returns:
-        uint64, shape (n,); `out` itself when it was given.
+        uint64, shape (n,).
     """
     siphash13(b"", key)  # refuses it even when there are no keys
     number = int.from_bytes(bytes(key), "little")
@@ -249,19 +234,16 @@ def md5_column(
 
     Keys of up to 55 bytes are hashed 8 or 16 at a time on AVX2, AVX-512 or NEON.
 
-    Args:
-        keys: any column of keys.
-        out: a C-contiguous uint8 array of shape (n, 16) that receives the digests.
-        threads: how many threads share the work.
-
     Returns:
-        uint8, shape (n, 16); `out` itself when it was given.
+        uint8, shape (n, 16).
     """
 
     def kernel(column: columns.Column, result: npt.NDArray[np.uint8], lo: int, hi: int) -> None:
         _kernel.md5_column(column, result, lo, hi)
 
-    return columns.compute(keys, kernel, np.uint8, width=16, out=out, threads=threads)
+    return columns.compute(
+        keys, kernel, np.uint8, width=16, out=out, threads=threads, by_value=True
+    )
 
 
 def crc16_xmodem_column(
@@ -272,19 +254,14 @@ def crc16_xmodem_column(
 ) -> npt.NDArray[np.uint16]:
     """`crc16_xmodem` of every key.
 
-    Args:
-        keys: any column of keys.
-        out: a C-contiguous uint16 array of shape (n,) that receives the digests.
-        threads: how many threads share the work.
-
     Returns:
-        uint16, shape (n,); `out` itself when it was given.
+        uint16, shape (n,).
     """
 
     def kernel(column: columns.Column, result: npt.NDArray[np.uint16], lo: int, hi: int) -> None:
         _kernel.crc16_xmodem_column(column, result, lo, hi)
 
-    return columns.compute(keys, kernel, np.uint16, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint16, out=out, threads=threads, by_value=True)
 
 
 #: Number of Cassandra's hash in csrc/hash.h. It returns tokens with the sign bit flipped.
@@ -300,13 +277,8 @@ def cassandra_token_column(
 ) -> npt.NDArray[np.int64]:
     """`cassandra_token` of every key.
 
-    Args:
-        keys: any column of keys.
-        out: a C-contiguous int64 array of shape (n,) that receives the tokens.
-        threads: how many threads share the work.
-
     Returns:
-        int64, shape (n,); `out` itself when it was given.
+        int64, shape (n,).
     """
 
     def kernel(column: columns.Column, result: npt.NDArray[np.int64], lo: int, hi: int) -> None:
@@ -314,7 +286,7 @@ def cassandra_token_column(
         _kernel.hash_column(column, _CASSANDRA, 0, 0, words, lo, hi)
         np.bitwise_xor(words[lo:hi], _SIGN, out=words[lo:hi])
 
-    return columns.compute(keys, kernel, np.int64, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.int64, out=out, threads=threads, by_value=True)
 
 
 def redis_slot_column(
@@ -325,19 +297,14 @@ def redis_slot_column(
 ) -> npt.NDArray[np.uint16]:
     """`redis_slot` of every key.
 
-    Args:
-        keys: any column of keys.
-        out: a C-contiguous uint16 array of shape (n,) that receives the slots.
-        threads: how many threads share the work.
-
     Returns:
-        uint16, shape (n,); `out` itself when it was given.
+        uint16, shape (n,).
     """
 
     def kernel(column: columns.Column, result: npt.NDArray[np.uint16], lo: int, hi: int) -> None:
         _kernel.redis_slot_column(column, result, lo, hi)
 
-    return columns.compute(keys, kernel, np.uint16, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint16, out=out, threads=threads, by_value=True)
 
 
 def crc32_column(
@@ -350,20 +317,17 @@ def crc32_column(
     """`crc32` of every key, each continued from the same `value`.
 
     Args:
-        keys: any column of keys.
         value: where each CRC starts, 0 ... 2**32-1.
-        out: a C-contiguous uint32 array of shape (n,) that receives the digests.
-        threads: how many threads share the work.
 
     Returns:
-        uint32, shape (n,); `out` itself when it was given.
+        uint32, shape (n,).
     """
     crc32(b"", value)  # refuses it even when there are no keys
 
     def kernel(column: columns.Column, result: npt.NDArray[np.uint32], lo: int, hi: int) -> None:
         _kernel.crc32_column(column, value, result, lo, hi)
 
-    return columns.compute(keys, kernel, np.uint32, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint32, out=out, threads=threads, by_value=True)
 
 
 def crc32c_column(
@@ -376,17 +340,14 @@ def crc32c_column(
     """`crc32c` of every key, each continued from the same `value`.
 
     Args:
-        keys: any column of keys.
         value: where each CRC starts, 0 ... 2**32-1.
-        out: a C-contiguous uint32 array of shape (n,) that receives the digests.
-        threads: how many threads share the work.
 
     Returns:
-        uint32, shape (n,); `out` itself when it was given.
+        uint32, shape (n,).
     """
     crc32c(b"", value)  # refuses it even when there are no keys
 
     def kernel(column: columns.Column, result: npt.NDArray[np.uint32], lo: int, hi: int) -> None:
         _kernel.crc32c_column(column, value, result, lo, hi)
 
-    return columns.compute(keys, kernel, np.uint32, out=out, threads=threads)
+    return columns.compute(keys, kernel, np.uint32, out=out, threads=threads, by_value=True)

@@ -2,6 +2,7 @@ from libc.stdint cimport uint32_t, uint64_t
 from csrc.ring cimport rl_ring
 
 cdef extern from "bounded.h" nogil:
+    enum: RL_BOUNDED_WORDS
     ctypedef struct rl_ranked:
         uint64_t rank
         uint64_t index

@@ -15,6 +15,10 @@ cdef extern from "direct.h":
             object table, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi,
             rl_scratch *scratch,
         ) noexcept
+        int (*replicas)(
+            object table, const rl_keys *keys, uint32_t *out, size_t lo, size_t hi, size_t width,
+            rl_scratch *scratch,
+        ) except -1
         object (*name)(object table, uint32_t position)
     object rl_decimal(uint32_t number)
     enum: RL_FEW_TEXTS_MAX

@@ -16,4 +16,5 @@ cdef extern from "excluding.h":
     object rl_table_of_same(list cell, object exclude, object own)
     enum: RL_NAMES
     enum: RL_HANDOFFS
+    enum: RL_CHOOSER
     object rl_policy_method(list cell, dict policies, object policy, bint allows_fewer, int method)

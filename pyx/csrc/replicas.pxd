@@ -21,12 +21,8 @@ cdef extern from "replicas.h" nogil:
         const rl_successors *successors, const rl_ring *ring, uint64_t hash, uint32_t *row
     ) noexcept
     void rl_successors_rows(
-        const rl_successors *successors, const rl_ring *ring, const uint64_t *hashes, size_t count,
-        uint32_t *out
-    ) noexcept
-    void rl_successors_word_rows(
         const rl_successors *successors, const rl_ring *ring, const rl_hasher *hasher,
-        const uint64_t *words, size_t count, uint32_t *out
+        const uint64_t *keys, size_t count, uint32_t *out
     ) noexcept
     void rl_successors_unpack(
         const rl_successors *successors, size_t lo, size_t count, uint32_t *out

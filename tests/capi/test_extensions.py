@@ -21,7 +21,7 @@ from support.needs import needs
 from support.user_code import run_python, save_files
 
 import ringleader
-from ringleader import HashRing, errors, kernels, live, placement
+from ringleader import HashRing, Node, errors, kernels, live, placement
 
 pytestmark = pytest.mark.skipif(kernels.PURE, reason="the C API needs the compiled kernels")
 
@@ -115,6 +115,16 @@ def test_acquire_refuses_what_has_no_snapshot(user: Any) -> None:
             user.acquire(other)
     with pytest.raises(errors.EmptyRingError):
         user.acquire(HashRing())
+
+
+def test_c_gets_no_answer_that_python_would_refuse(user: Any) -> None:
+    with pytest.raises(errors.SettingError, match="int_keys"):
+        user.acquire(placement.KetamaRing(["a"]))
+    ring = HashRing([Node("a", dc="eu"), Node("b", dc="us")])
+    for locator, count in (ring, 0), (ring.snapshot(spread="node"), 2):
+        snapshot = user.acquire(locator)
+        assert len(user.look_up(snapshot, "i", [5], 2)[2]) == count
+        user.release(snapshot)
 
 
 def test_acquire_does_not_call_the_snapshot_of_a_state_machine(user: Any) -> None:

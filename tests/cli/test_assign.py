@@ -99,7 +99,9 @@ def test_every_format_gives_the_same_owners(run: Run, origin: str, target: str) 
     else:
         write_column(f"k.{origin}", keys)
         column = ["--column", "id"]
-    result = run("assign", f"k.{origin}", "--nodes", NODES, *column, "-o", f"o.{target}")
+    result = run(
+        "assign", f"k.{origin}", "--nodes", NODES, *column, "--spaces=keep", "-o", f"o.{target}"
+    )
     assert result.exit_code == 0, result.output
     out = table_of(f"o.{target}")
     assert out.column_names == ["key" if origin == "txt" else "id", "node"]
@@ -186,7 +188,6 @@ def test_an_arrow_stream_is_read_like_a_file(run: Run) -> None:
         (b"a\n\n", [b"a", b""]),
         (b"a\r", [b"a\r"]),
         (b" a \t\n", [b" a \t"]),
-        (b"\xff\xfe\nb\x00\n", [b"\xff\xfe", b"b\x00"]),
     ],
 )
 @pytest.mark.parametrize("arrow", [True, False])
@@ -195,7 +196,7 @@ def test_lines_of_text(
 ) -> None:
     if not arrow:
         without("pyarrow")
-    result = run("assign", "-", "--nodes", NODES, "-o", "-", input=text)
+    result = run("assign", "-", "--nodes", NODES, "--spaces=keep", "-o", "-", input=text)
     assert result.exit_code == 0, result.output
     assert result.stdout_bytes.endswith(b"\n")
     assert b"\r\n" not in result.stdout_bytes
@@ -215,6 +216,8 @@ def test_both_csv_writers_write_what_a_reader_reads(
     keys: list[bytes], block: int, key_type: str
 ) -> None:
     """However the text is cut into blocks, and with pyarrow or without."""
+    if key_type == "text":
+        keys = [key.decode("latin-1").replace("\0", "").replace(".", "").encode() for key in keys]
     keys = [key.replace(b"\n", b"") for key in keys]
     keys = [key.rstrip(b"\r") for key in keys]
     text = b"".join(key + b"\n" for key in keys)
@@ -227,7 +230,7 @@ def test_both_csv_writers_write_what_a_reader_reads(
             patch.setattr(limits, "FILE_BLOCK_BYTES", block)
             if not arrow:
                 patch.setattr("ringleader.cli.files.lines.find_spec", lambda name: None)
-            how = ReadOptions(key_type=key_type, encoding="utf-8" if key_type == "text" else None)
+            how = ReadOptions(key_type=key_type, format="lines", spaces="keep")
             batches = list(read_batches([Input("-", {})], how, io.BytesIO(text)))
             with open_sink(WriteOptions("-", ["n 1", "n,2"], names), batches[0], out) as sink:
                 done = 0
@@ -276,7 +279,7 @@ def test_integers_in_csv(run: Run, key_type: str) -> None:
 
 def test_cells_of_csv_are_text(run: Run) -> None:
     Path("k.csv").write_text('\ufeffid\n007\n"multi\nline"\n\n""\nNA\n', encoding="utf-8")
-    assert run("assign", "k.csv", "--nodes", NODES, "-o", "o.arrow").exit_code == 0
+    assert run("assign", "k.csv", "--column=id", "--nodes", NODES, "-o", "o.arrow").exit_code == 0
     out = table_of("o.arrow")
     assert out.column("id").to_pylist() == ["007", "multi\nline", "", "NA"]
     assert out.schema.field("id").type == pa.large_string()
@@ -518,11 +521,11 @@ def test_a_null_in_a_dictionary_names_its_row(refused: Refused) -> None:
     [
         ("int", "12x", "line 4: '12x' is not an integer"),
         ("int", "0x1F", "line 4: '0x1F' is not an integer"),
-        ("int", " 5", "is not an integer"),
+        ("int", " 5", "line 4: the key ' 5' has spaces"),
         ("int", "+5", "is not an integer"),
         ("int", "1_0", "is not an integer"),
         ("int", "٣", "is not an integer"),
-        ("int", "\udcff", "is not an integer"),
+        ("int", "\udcff", "line 4 is not valid UTF-8"),
         ("int", "", "line 4 is blank: --nulls skip"),
         ("int", str(2**63), "line 4 is not between"),
         ("int", "9" * 5000, "line 4 is not between"),

@@ -23,7 +23,7 @@ import pyarrow.parquet as pq
 import pytest
 from click.testing import Result
 
-from ringleader import HashRing, limits
+from ringleader import HashRing, Node, Replicas, limits
 from ringleader.cli.files.paths import Input
 from ringleader.cli.files.reading import ReadOptions
 from ringleader.cli.files.source import read_batches
@@ -68,7 +68,9 @@ def zstd(data: bytes) -> bytes:
 
 
 def keys_in(data: bytes) -> list[Any]:
-    batches = read_batches([Input("-", {})], ReadOptions(column="id"), io.BytesIO(data))
+    batches = read_batches(
+        [Input("-", {})], ReadOptions(column="id", spaces="keep", repeats="keep"), io.BytesIO(data)
+    )
     return [key for batch in batches for key in batch.keys.to_pylist()]
 
 
@@ -123,15 +125,15 @@ REFUSED = {
     "column 'id', row 2 (line 4) is empty: --nulls": b"id,n\n1,a\n\n,b\n",
     "(line 2) is not valid UTF-8: name the file's encoding": TEXT.encode("cp1252"),
     "--encoding utf-16-le": TEXT.encode("utf-16-le"),
-    "--encoding utf-16-be": TEXT.encode("utf-16-be"),
+    "has a NUL": TEXT.encode("utf-16-be"),
     "line 4 is not valid utf-16": TEXT.encode("utf-16")[:-1],
     "--skip-lines 2": b"Title\n\n" + CSV,
     "'Our users' looks like a title: if the header is line 3": b"Our users,\n,\nn,ID\n1,2\n",
     "'ID' looks like a title: if the header is line 2": b"ID,\nid,n\n1,2\n",
     "'ID ACME' looks like a title: if the header is line 2": b"ID,ACME\nid,n\n1,2\n",
     "use --skip-lines 1, and otherwise --column 'Id'": b"Report,Id,2026\nn;ID\n1;2\n",
-    "(line 3): the key ' b' has spaces around it": b"n, id\n1,a\n2, b\n",
-    "write --column 'id ' to hash them": "id ,n\na\u00a0,1\n".encode(),
+    "(line 3): the key ' b' has spaces around it": b"n,id\n1,a\n2, b\n",
+    "--spaces strip removes them": "id ,n\na\u00a0,1\n".encode(),
     "line 1: the key ' a' has spaces around it": b'{" id": " a"}\n',
     "the first row is empty: if the header is line 2": b'"",""\nid,n\n1,2\n',
     "if these are wrong, see --separator": b"name,type\nfoo,ID\n",
@@ -163,13 +165,10 @@ def test_a_refusal_names_place_and_remedy(refused: Refused, words: str) -> None:
 
 NOTED = {
     "--key-type text": ("k.parquet", parquet([1])),
-    "--no-header": ("k.csv", b"1001\n1002\n"),
     "line 2: the quotes": ("k.csv", b'id\n"Big" Joe\n'),
     "blank rows": ("k.csv", b"id\n1\n\n2\n"),
     "row 2 (line 3): 'Total' was placed": ("k.csv", b"id\n1\nTotal\n\n"),
     "line 2: 'SUM:' was placed": ("k.txt", b"1\nSUM:\n"),
-    "needs --column": ("k.txt", CSV),
-    "--encoding": ("k.txt", b"K\xf6ln\n"),
 }
 
 
@@ -177,7 +176,7 @@ NOTED = {
 def test_what_may_surprise_gets_a_note(run: Run, words: str) -> None:
     name, data = NOTED[words]
     Path(name).write_bytes(data)
-    result = run(*ASSIGN, name)
+    result = run(*ASSIGN, name, *["--column=id"] * name.endswith("csv"))
     assert result.exit_code == 0
     assert words in result.stderr
 
@@ -188,7 +187,14 @@ def test_what_may_surprise_gets_a_note(run: Run, words: str) -> None:
         ("--column id", b"n; ID \n1;a\n", ["a"]),
         ("--column ID", b"ID,type\na,id\n", ["a"]),
         ("--column id", b"ID, n\na, 1\n", ["a"]),
-        ("--column id", b"n,ID\n1, a\n", [" a"]),
+        ("--column id --spaces keep", b"n, ID\n1, a\n", [" a"]),
+        ("--column id", b'n, id\n1, a\n", ",  "b, c"\n3,d\n', ["a", "b, c", "d"]),
+        ("--column id", b"n; id\n1;   a\n", ["a"]),
+        ("--column 2 --no-header", b"1, a\n2, b\n", ["a", "b"]),
+        ("--column email", b"Email,Channel\na,sms\nb,email\n", ["a", "b"]),
+        ("--column email", b",Email,Channel\n0,a,sms\n1,b,email\n", ["a", "b"]),
+        ("--column id", b"id,n\nid,1\n", ["id"]),
+        ("--column id", JSON + b"\xef\xbb\xbf" + JSON, KEYS * 2),
         ("--column id", "n,id \n1,à\n".encode(), ["à"]),
         ("--column id", b"\t\nid\tn\na\t1\n", ["a"]),
         ("--column id", b"ID,id\na,b\n", ["b"]),
@@ -199,7 +205,7 @@ def test_what_may_surprise_gets_a_note(run: Run, words: str) -> None:
         ("--column id --nulls empty", b"id,n\na,1\n,\n", ["a", ""]),
         ("--column id --nulls empty", b"id,n\n,1\n\na,2\n", ["", "a"]),
         ("--column id", b'id,n\n1,"a\nb" \n2,c\n', ["1", "2"]),
-        ("--separator ,", b"a|b\n1|2\n", ["1|2"]),
+        ("--separator , --column a|b", b"a|b\n1|2\n", ["1|2"]),
         ("--key-type bytes", b"\xef\xbb\xbfa\rb", ["\ufeffa\rb"]),
     ],
 )
@@ -230,10 +236,71 @@ def test_compressed_parts_larger_than_a_read(module: Any, monkeypatch: pytest.Mo
     assert keys_in(module.compress(b"id\n") + part + module.compress(b"") + part) == keys * 2
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "cp1252"])
-def test_utf8_in_another_encoding_gets_a_note(run: Run, encoding: str) -> None:
-    told = run(*ASSIGN, "-", "--encoding", "cp1252", input=TEXT.encode(encoding)).stderr
-    assert ("looks like UTF-8" in told) == (encoding == "utf-8")
+MARK = "\ufeff".encode()
+#: A file, the options that it is refused with, and the keys that each advice gives.
+AMBIGUOUS = [
+    (b"a\n b\xc2\xa0\n", "", {"--spaces strip": ["a", "b"], "--spaces keep": ["a", " b\xa0"]}),
+    (b"id\na\n", "--format csv", {"--column id": ["a"], "--no-header": ["id", "a"]}),
+    (b"n,k\n1,a\n", "", {"--format lines": ["n,k", "1,a"]}),
+    (b"Email,by\na,email\n", "--column email", {"--column Email": ["a"]}),
+    (b"K\xf6ln\n", "", {"--encoding windows-1252": ["Köln"]}),
+    ("a\nb\n".encode("utf-16-le"), "", {"--encoding utf-16-le": ["a", "b"]}),
+    (b"7.0\n", "", {"--key-type text": ["7"], "--key-type int": [7], "--key-type bytes": ["7.0"]}),
+    (b"id,n\na,1\nid,n\nb,2\n", "--column id", {"--repeats skip": ["a", "b"]}),
+    (b"id\na\nid\n", "--column id", {"--repeats skip": ["a"], "--repeats keep": ["a", "id"]}),
+    (b",id\n0,a\n,id\n", "--column id", {"--repeats skip": ["a"]}),
+    ((MARK + b'"id",n\n"a",1\n') * 2, "--column id", {"--repeats skip": ["a", "a"]}),
+    ("n, id\n1, a\n".encode("utf-16") * 2, "--column id", {"--repeats skip": ["a", "a"]}),
+    ((MARK + b"a\n") * 2, "", {"--repeats skip": ["a", "a"], "--repeats keep": ["a", "\ufeffa"]}),
+    ((MARK + b"a") * 2, "", {"--repeats skip": ["a", "a"]}),
+    (b"id\na\nid\nb\n", "--skip-lines 1", {"--repeats skip": ["a", "b"]}),
+]
+
+
+@pytest.mark.parametrize("block_bytes", [17, 1000])
+@pytest.mark.parametrize(("data", "args", "advice"), AMBIGUOUS, ids=range(len(AMBIGUOUS)))
+def test_what_is_ambiguous_is_refused_with_options_that_work(
+    run, refused, monkeypatch, data, args, advice, block_bytes
+):
+    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", block_bytes)
+    told = refused(*ASSIGN, "-", *args.split(), "-o", "o.csv", input=data)
+    for option, keys in advice.items():
+        assert option in told.replace("'", "")
+        assert placed(run, f"- {args} {option}", data) == expected(keys)
+
+
+def test_a_header_that_a_sheet_repeats(run: Run, refused: Refused) -> None:
+    book = pytest.importorskip("openpyxl").Workbook()
+    for row in (["id", "n"], ["a", 1], ["id", "n"], ["id", 2]):
+        book.active.append(row)
+    book.save("k.xlsx")
+    assert "row 3 has the header again" in refused(*ASSIGN, "k.xlsx", "--column=id")
+    assert placed(run, "k.xlsx --column id --repeats skip") == expected(["a", "id"])
+
+
+def test_another_extension_type_needs_a_key_type(run: Run, refused: Refused) -> None:
+    data = parquet(pa.array(["1"], pa.json_()))
+    assert "--key-type" in refused(*ASSIGN, "-", input=data)
+    assert placed(run, "- --key-type text", data) == expected(["1"])
+
+
+def test_replicas_in_several_zones_need_a_spread(run: Run, refused: Refused) -> None:
+    ring = HashRing(Node(name, dc=name[0]) for name in ("a1", "a2", "b1", "b2"))
+    Path("r").write_bytes(ring.to_bytes())
+    args = ("assign", "-", "--ring", "r", "--replicas", "2", "-o", "-")
+    assert "--spread" in run(*args, input=b"k\n").stderr
+    nodes = run(*args, "--spread", "dc", input=b"k\n").stdout.split()[1].split(",")[1:]
+    assert nodes == ring.get_nodes("k", Replicas(2, "dc"))
+
+
+@pytest.mark.parametrize("option", ["--ring", "--nodes-file"])
+@pytest.mark.parametrize("start", [b"", HashRing().to_bytes()], ids=["text", "saved"])
+def test_a_huge_file_of_nodes_is_refused_unread(run: Run, option: str, start: bytes) -> None:
+    with open("huge", "wb") as file:
+        file.write(start)
+        file.truncate(3 * 2**30)
+    assert "at most" in run("assign", "-", option, "huge").stderr
+    Path("huge").unlink()
 
 
 def test_a_number_in_a_folder_name_gets_a_note(run: Run) -> None:
@@ -249,7 +316,7 @@ def test_numbers_on_the_ring_of_another_system(run: Run) -> None:
     assert "--key-type text agrees" in run("assign", "--ring", "r", "k.parquet").stderr
     ring = KetamaRing(RING.names, int_keys="text")
     Path("r").write_bytes(ring.to_bytes())
-    result = run("assign", "--ring", "r", "k.parquet", "k.csv", "-o", "-")
+    result = run("assign", "--ring", "r", "k.parquet", "k.csv", "--column=id", "-o", "-")
     assert result.stdout.split()[1:] == [f"7,{ring['7']}"] * 2
     assert "Note" not in result.stderr
 
@@ -259,8 +326,9 @@ def test_the_error_of_a_formula_is_no_key(run: Run, refused: Refused) -> None:
     for cell in ("id", "#N/A", "a"):
         book.active.append([cell])
     book.save("k.xlsx")
-    assert "row 2 is the error #N/A" in refused(*ASSIGN, "k.xlsx")
-    assert placed(run, "k.xlsx --nulls keep --keep-columns") == [["#N/A", ""], *expected(["a"])]
+    assert "row 2 is the error #N/A" in refused(*ASSIGN, "k.xlsx", "--column=id")
+    rows = placed(run, "k.xlsx --column id --nulls keep --keep-columns")
+    assert rows == [["#N/A", ""], *expected(["a"])]
 
 
 def test_only_a_header_or_none(run: Run) -> None:
@@ -344,7 +412,8 @@ def test_long_numbers_keep_their_digits(run: Run) -> None:
 def test_uuids(run: Run) -> None:
     ids = [uuid.UUID(int=7**number) for number in range(35, 45)]
     data = parquet(pa.array([None, *(each.bytes for each in ids)], pa.uuid()))
-    assert placed(run, "- --nulls skip", data) == expected([str(each) for each in ids])
+    assert "--uuids text" in run(*ASSIGN, "-", "--nulls", "skip", input=data).stderr
+    assert placed(run, "- --nulls skip --uuids text", data) == expected([str(it) for it in ids])
     as_bytes = [[str(each), RING[each.bytes]] for each in ids]
     assert placed(run, "- --nulls skip --key-type bytes", data) == as_bytes
 
@@ -419,8 +488,8 @@ def test_a_workbook(run: Run, refused: Refused) -> None:
         book[name].append([value])
     book.save("k.xlsx")
     assert "--sheet: 'Sheet', 'long'" in refused(*ASSIGN, "k.xlsx")
-    assert "lost digits" in refused(*ASSIGN, "k.xlsx", "--sheet", "long")
-    assert "row 2 has a formula" in refused(*ASSIGN, "k.xlsx", "--sheet", "formula")
+    assert "lost digits" in refused(*ASSIGN, "k.xlsx", "--column=id", "--sheet", "long")
+    assert "row 2 has a formula" in refused(*ASSIGN, "k.xlsx", "--column=id", "--sheet", "formula")
     assert "not a readable" in refused(*ASSIGN, "-", input=Path("k.xlsx").read_bytes()[:900])
 
 
@@ -466,16 +535,17 @@ def test_a_total_may_be_labelled_in_the_first_column(run: Run, name: str, label:
 
 
 @pytest.mark.parametrize("name", ["k.csv", "k.xlsx", "k.parquet"])
-def test_spaces_are_hashed_only_under_the_exact_name(run: Run, refused: Refused, name: str) -> None:
-    Path("k.csv").write_bytes(b"n, id\n1, a\n")
+def test_spaces_are_hashed_only_on_request(run: Run, refused: Refused, name: str) -> None:
+    Path("k.csv").write_bytes(b"n, id,m\n1, a,2\n")
     book = pytest.importorskip("openpyxl").Workbook()
     for row in (["n", " id"], [1, " a"]):
         book.active.append(row)
     book.save("k.xlsx")
     pq.write_table(pa.table({" id": pa.array([" a"]).dictionary_encode()}), "k.parquet")
     assert "the key ' a' has spaces around it" in refused(*ASSIGN, name, "--column", "id")
-    result = run(*ASSIGN, name, "--column", " id", "-o", "-")
+    result = run(*ASSIGN, name, "--column", " id", "--spaces=keep", "-o", "-")
     assert result.stdout.splitlines()[1].replace('"', "") == f" a,{RING[' a']}"
+    assert placed(run, f"{name} --column id --spaces strip") == expected(["a"])
 
 
 @pytest.mark.ci
@@ -496,7 +566,7 @@ def test_an_untidy_table_gives_the_clean_result_or_an_error(run: Run, seed: int)
         if result.exit_code == 0:
             accepted += 1
             assert list(csv.reader(result.stdout.splitlines()))[1:] == expected(KEYS), rows
-            assert "was taken for 'id'" in result.stderr
+            assert re.search("was taken for 'id'|spaces after each", result.stderr)
         else:
             assert re.search("spaces around it|title|is empty", result.stderr), rows
     assert accepted > 10

@@ -26,6 +26,7 @@ openpyxl = pytest.importorskip("openpyxl")
 
 RING = HashRing(list("abcdefghijk"))
 ASSIGN = ("assign", "--nodes", ",".join(RING.names))
+ID = "- --column id --spaces keep"
 KEEP = "--column id --keep-columns"
 TRANSITIONAL = (
     "http://schemas.openxmlformats.org/spreadsheetml/2006/main",
@@ -99,61 +100,40 @@ def test_whole_floats_are_the_ids_that_they_stand_for(run, without, source):
     elif source != "lines":
         without("pyarrow")
     assert placed(run, f"{args} --key-type int", data) == (expected(1001, -7, 0, 12), "")
-    rows, notes = placed(run, f"{args} --key-type text", data)
-    assert rows == expected("1001", "-7", "0", "12")
-    assert "'1001.0' was hashed as a whole number" in notes
-    rows, notes = placed(run, args, data)
-    assert rows == expected("1001.0", "-7.00", "0.0", "12")
-    assert "--key-type text or --key-type int" in notes
+    assert placed(run, f"{args} --key-type text", data)[0] == expected("1001", "-7", "0", "12")
+    assert "'1001.0' may be a whole number" in run(*ASSIGN, *args.split(), input=data).stderr
+    rows = expected("1001.0", "-7.00", "0.0", "12")
     assert placed(run, f"{args} --key-type bytes", data) == (rows, "")
-
-
-def test_versions_are_not_whole_floats(run, refused, monkeypatch):
-    rows, notes = placed(run, "- --key-type text", b"1.0\n1.5\n")
-    assert rows == expected("1.0", "1.5")
-    assert "because '1.5' is not a whole number" in notes
-    assert "line 2: '1.5' is not" in refused(*ASSIGN, "-", "--key-type=int", input=b"1.0\n1.5\n")
-    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", 4)
-    assert placed(run, "- --key-type text", b"abc\n1.0\n")[0] == expected("abc", "1.0")
-    assert "'abc' is text" in refused(*ASSIGN, "-", "--key-type=text", input=b"1.0\nabc\n")
-
-
-@pytest.mark.parametrize("suffix", ["csv", "txt"])
-@pytest.mark.parametrize("block_bytes", [8, 1000])
-def test_files_must_agree_on_whole_floats(run, refused, monkeypatch, without, suffix, block_bytes):
-    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", block_bytes)
-    if suffix == "txt":
-        without("pyarrow")
-    a, b, c = (f"{name}.{suffix}" for name in "abc")
-    for name, keys in {a: "1.0\n2.0\n", b: "2.5\n3.5\n4.5\n1.0\n", c: "v1.0\n"}.items():
-        Path(name).write_text("id\n" * (suffix == "csv") + keys, encoding="utf-8")
-    for files in ((a, b), (b, a), (a, c, b)):
-        told = refused(*ASSIGN, *files, "--key-type=text", "-o", "o.csv")
-        assert all(words in told for words in (a, b, "'1.0' is text", "leave out --key-type"))
-    assert placed(run, f"{a} {c} --key-type text")[0] == expected("1", "2", "v1.0")
-    assert placed(run, f"{c} {a} --key-type text")[0] == expected("v1.0", "1", "2")
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("arrow", [True, False])
-@pytest.mark.parametrize("text", ["2024-01-05", "1-2", "-", "007", "-07"])
-def test_dates_and_padded_ids_are_not_whole_numbers(
-    run, refused, monkeypatch, without, arrow, text
+@pytest.mark.parametrize("block_bytes", [4, 1000])
+@pytest.mark.parametrize("text", ["1.5", "abc", "2024-01-05", "-", "007", "-07"])
+def test_whole_floats_beside_other_keys_stay_as_written_or_are_refused(
+    run, refused, monkeypatch, without, arrow, block_bytes, text
 ):
+    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", block_bytes)
     if not arrow:
         without("pyarrow")
-    args, data = "- --key-type text", f"{text}\n1.0\n".encode()
-    assert placed(run, args, data)[0] == expected(text, "1.0")
-    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", len(text) + 1)
-    assert placed(run, args, data)[0] == expected(text, "1.0")
-    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", 4)
-    assert "is text" in refused(*ASSIGN, *args.split(), input=f"1.0\n{text}\n".encode())
-    assert placed(run, args, b"0\n-7\n\n10\n1.0\n")[0] == expected("0", "-7", "", "10", "1")
+    for keys in ((text, "1.0"), ("1.0", text)):
+        data = "".join(f"{key}\n" for key in keys).encode()
+        told = refused(*ASSIGN, "-", "--key-type=text", input=data)
+        assert f"{text!r} is none; --key-type bytes" in told
+        assert placed(run, "- --key-type bytes", data)[0] == expected(*keys)
+    rows, _ = placed(run, "- --key-type text", b"0\n-7\n\n10\n1.0\n")
+    assert rows == expected("0", "-7", "", "10", "1")
+
+
+def test_a_file_of_whole_floats_may_stand_beside_one_of_texts(run):
+    Path("a.txt").write_bytes(b"1.0\n2.0\n")
+    Path("b.txt").write_bytes(b"v1.0\n")
+    assert placed(run, "a.txt b.txt --key-type text")[0] == expected("1", "2", "v1.0")
 
 
 def test_an_id_that_lost_digits_is_not_placed_silently(run, refused):
     assert "lost digits" in refused(*ASSIGN, "-", "--key-type=int", input=b"9007199254740992.0")
-    assert "lost digits" in placed(run, "-", b"1.23457E+11\n")[1]
+    assert "lost digits" in refused(*ASSIGN, "-", input=b"1.23457E+11\n")
     row = b'{"id": 1001.00000000000000001}'
     assert "not a whole" in refused(*ASSIGN, "-", "--column=id", "--key-type=int", input=row)
 
@@ -226,13 +206,13 @@ def test_files_need_not_agree_in_their_types_for_a_sheet(run):
 @pytest.mark.ci
 def test_a_key_is_what_the_sheet_shows(run):
     data = workbook('<c s="1"><v>42</v></c>', format='"C"00000')
-    for args in ("-", f"- {KEEP}"):
+    for args in (ID, f"- {KEEP}"):
         rows, notes = placed(run, args, data)
         assert rows == expected("C00042")
         assert "--no-number-formats" in notes
-    assert placed(run, "- --no-number-formats", data) == (expected("42"), "")
-    assert placed(run, "- --key-type int", data) == (expected(42), "")
-    rows, notes = placed(run, "-", workbook('<c s="1"><v>123456</v></c>', format="0.00E+00"))
+    assert placed(run, f"{ID} --no-number-formats", data) == (expected("42"), "")
+    assert placed(run, f"{ID} --key-type int", data) == (expected(42), "")
+    rows, notes = placed(run, ID, workbook('<c s="1"><v>123456</v></c>', format="0.00E+00"))
     assert rows == expected("123456")
     assert "plain number" in notes
 
@@ -241,8 +221,10 @@ def test_the_advice_for_files_that_disagree_also_works_with_a_number_format(run,
     Path("a.xlsx").write_bytes(workbook('<c s="1"><v>1001</v></c>', format="#,##0"))
     pq.write_table(pa.table({"id": [1001]}), "b.parquet")
     assert "--no-number-formats" in placed(run, "b.parquet")[1]
-    assert "--no-number-formats" in refused(*ASSIGN, "a.xlsx", "b.parquet", "-o", "o.csv")
-    rows, _ = placed(run, "a.xlsx b.parquet --key-type text --no-number-formats")
+    assert "--no-number-formats" in refused(
+        *ASSIGN, "a.xlsx", "b.parquet", "--column=id", "-o", "o.csv"
+    )
+    rows, _ = placed(run, "a.xlsx b.parquet --column id --key-type text --no-number-formats")
     assert rows == expected("1001", "1001")
 
 
@@ -295,7 +277,7 @@ def test_strings_are_unescaped_once(run, spaces):
     }
     rows = [f'<c t="s"><v>{index}</v></c>' for index in range(len(strings))]
     data = workbook(*rows, strings=strings, spaces=spaces)
-    assert placed(run, "-", data)[0] == expected(*strings.values())
+    assert placed(run, ID, data)[0] == expected(*strings.values())
 
 
 @pytest.mark.parametrize("text", ["a_x000d_b_x0020_c", "_xD83D__xDE00_", "_xD83D_"])
@@ -332,12 +314,16 @@ def test_only_dates_are_shifted_in_a_workbook_that_counts_from_1904(format, stor
 def test_the_text_of_a_cell_and_of_a_row_is_bounded(run, refused, monkeypatch):
     cell, most = '<c t="s"><v>0</v></c>', "x" * (limits.SHEET_CELL_CHARACTERS_MAX - 1)
     full = [f"<t>{most}_x000D_</t>"]
-    assert placed(run, "-", workbook(cell, strings=full))[0] == expected(most + "\r")
+    assert placed(run, ID, workbook(cell, strings=full))[0] == expected(most + "\r")
     data = workbook(cell, strings=[f"<t>{most}xx</t>"])
-    assert "row 2 has more than 32,767" in refused(*ASSIGN, "-", "-o", "o.csv", input=data)
+    assert "row 2 has more than 32,767" in refused(
+        *ASSIGN, "-", "--column=id", "-o", "o.csv", input=data
+    )
     monkeypatch.setattr(limits, "FILE_LINE_BYTES_MAX", 100_000)
     data = workbook(cell * 4, strings=full)
-    assert "row 2 has more than 100,000" in refused(*ASSIGN, "-", "-o", "o.csv", input=data)
+    assert "row 2 has more than 100,000" in refused(
+        *ASSIGN, "-", "--column=id", "-o", "o.csv", input=data
+    )
 
 
 @pytest.mark.parametrize("keep_columns", [False, True])
@@ -377,7 +363,7 @@ def test_a_missing_style_and_a_strict_date_are_read(run):
 
 def test_a_formula_that_was_never_calculated_gets_a_note(run):
     zero = workbook("<c><f>1+1</f><v>0</v></c>", settings='<calcPr fullCalcOnLoad="1"/>')
-    assert "never have been calculated" in placed(run, "-", zero)[1]
+    assert "never have been calculated" in placed(run, ID, zero)[1]
     empty = workbook("<c><v>1</v></c><c><f>1+1</f><v/></c>")
     assert "never have been calculated" in placed(run, f"- {KEEP}", empty)[1]
 
@@ -386,7 +372,7 @@ def test_a_sheet_cut_anywhere_gives_its_rows(run, monkeypatch):
     data = workbook(*(f"<c><v>{number}</v></c>" for number in range(30)))
     for size in (1, 7, 100):
         monkeypatch.setattr(limits, "SHEET_BLOCK_BYTES", size)
-        assert placed(run, "-", data)[0] == expected(*map(str, range(30)))
+        assert placed(run, ID, data)[0] == expected(*map(str, range(30)))
 
 
 @pytest.mark.parametrize(
@@ -401,7 +387,7 @@ def test_a_sheet_cut_anywhere_gives_its_rows(run, monkeypatch):
 def test_a_damaged_sheet_is_refused_with_its_reason(refused, old, new, reason):
     parts = parts_of("<c><v>7</v></c>", strings=["<t>a</t>"])
     parts["xl/Sheet.xml"] = parts["xl/Sheet.xml"].replace(old, new)
-    assert reason in refused(*ASSIGN, "-", "-o", "o.csv", input=zipped(parts))
+    assert reason in refused(*ASSIGN, "-", "--column=id", "-o", "o.csv", input=zipped(parts))
 
 
 def test_another_zip_archive_is_refused_as_such(refused):

@@ -28,7 +28,7 @@ from ringleader._internal.cgroup import CgroupLimits
 from ringleader.cli.cluster.histogram import Histogram, upper_us
 from ringleader.cli.cluster.load import BenchPlan, LoadGenerator, owners_of
 from ringleader.cli.cluster.resp import RespError
-from ringleader.cli.cluster.status import locks_lines, memory_warning, slack_lines, state_of
+from ringleader.cli.cluster.status import locks_lines, memory_warning, slack_lines
 from ringleader.cli.tables import console
 from ringleader.errors import LocalClusterError
 from ringleader.node import local
@@ -77,18 +77,18 @@ def wait_until_serving(running: local.LocalCluster) -> None:
 # --- the directory ------------------------------------------------------------------------------
 
 
-def test_a_new_cluster_has_several_shards_only_if_one_would_leave_nodes_unused(
-    tmp_path: Path,
-) -> None:
+def test_a_new_cluster_has_one_shard_or_asks_for_their_number(tmp_path: Path) -> None:
     assert local.plan_config(tmp_path, local.Options()).shards == 1
     for options in (
         local.Options(nodes_per_dc=2),
         local.Options(replicas="eu=1,us=1,ap=1", nodes_per_dc=2),
     ):
-        config = local.plan_config(tmp_path, options)
-        assert all(config.layout.of(node.name) for node in config.nodes)
-    local.prepare(tmp_path, local.Options(shards=6))
-    assert local.prepare(tmp_path, local.Options()).shards == 6
+        with pytest.raises(
+            local.LocalClusterError, match=r"--shards is missing.* 3 of the 6 .*MGET"
+        ):
+            local.plan_config(tmp_path, options)
+    local.prepare(tmp_path, local.Options(nodes_per_dc=2, shards=6))
+    assert local.prepare(tmp_path, local.Options(nodes_per_dc=2)).shards == 6
 
 
 def test_a_new_directory_gets_what_was_asked_for(tmp_path: Path) -> None:
@@ -137,20 +137,18 @@ def test_new_nodes_share_half_of_the_memory(
     assert local.plan_config(tmp_path, local.Options()).limits.memory_bytes_max > 0
 
 
-def test_status_shows_each_slack_and_the_nodes_that_do_not_report_it(tmp_path: Path) -> None:
-    config = local.plan_config(tmp_path, local.Options(dcs=["eu"], nodes_per_dc=5))
-    a, b, c, old, dead = (node.name for node in config.nodes)
+def test_status_shows_each_slack(tmp_path: Path) -> None:
+    config = local.plan_config(tmp_path, local.Options(dcs=["eu"], nodes_per_dc=4, shards=4))
+    a, b, c, dead = (node.name for node in config.nodes)
     answers = {
         a: {"name": a, "slack_s": {"busy_disk": 1.0, "stall": 30.0}},
         b: {"name": b, "slack_s": {"busy_disk": 1.0}},
         c: {"name": c, "slack_s": {}},
-        old: {"name": old},
         dead: "connection refused",
     }
     assert slack_lines(merge_statuses(config, answers)) == [
         f"timeout slack of {a}, {b}: 1 s (busy_disk)",
         f"timeout slack of {a}: 30 s (stall)",
-        f"timeout slack of {old}: unknown before release 0.10.0",
     ]
 
 
@@ -183,7 +181,10 @@ def test_default_round_trips() -> None:
         (["--dcs", "eu west,us", "--wan"], "invalid value 'eu west'"),
         (["--dcs", "a.b,us", "--wan", "a.b-us=5"], "invalid value 'a.b'"),
         (["--dcs", "a b,us", "--replicas", "a b=1,us=1"], "'a b'"),
-        (["--dcs", "a,b,c,d", "--nodes-per-dc", "40"], "160 nodes: the maximum is 127"),
+        (
+            ["--dcs", "a,b,c,d", "--nodes-per-dc", "40", "--shards", "1"],
+            "160 nodes: the maximum is 127",
+        ),
     ],
 )
 def test_what_up_refuses_leaves_nothing(refused: Refused, args: list[str], words: str) -> None:
@@ -476,6 +477,7 @@ def test_status_of_nothing(run: Run, refused: Refused, tmp_path: Path, base_port
     assert result.exit_code == 0
     seen = json.loads(result.stdout)
     assert set(seen) == {
+        "outlook",
         "nodes", "shards", "databases", "locks", "leaderless", "serving", "group_problems",
         "problems",
         "warnings",
@@ -517,7 +519,7 @@ def test_a_node_whose_disk_hangs_is_not_well(tmp_path: Path) -> None:
     answers["eu-1"] = well | {"disk_warning": "the disk has not answered for 7 s: log"}
     seen = merge_statuses(config, answers)
     assert not seen["serving"]
-    assert [state_of(node) for node in seen["nodes"]].count("disk hangs") == 1
+    assert [node["state"] for node in seen["nodes"]].count("disk hangs") == 1
     assert "the disk has not answered for 7 s: log" in [node["trouble"] for node in seen["nodes"]]
 
 
@@ -545,6 +547,7 @@ def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
         return {"ready": True, "shards": [{"id": 0, "role": "leader"}], "locks": locks}
 
     answers = {"eu-1": says("eu-1", 1), "us-1": says("us-1"), "ap-1": says("us-1")}
+    answers["us-1"]["name"] = "us-1"
     seen = merge_statuses(config, answers)
     assert seen["serving"]
     assert locks_lines(seen["locks"]) == (

@@ -9,14 +9,12 @@ import pytest
 from msgspec.msgpack import encode
 from runtime.membership.agents import AgentEnvironment, World
 
-from ringleader._internal import features
 from ringleader.cli.cluster import admin_client
 from ringleader.cli.cluster.screens import job_lines, plan_lines
 from ringleader.cli.cluster.settings import parse_database_request, parse_request
 from ringleader.errors import UnreachableError
 from ringleader.node import local
 from ringleader.runtime.config.cluster import Tls
-from ringleader.runtime.datadir import identity, level
 from ringleader.runtime.membership.agent import PERIOD_S
 from ringleader.runtime.membership.planner.requests import (
     AdminReply,
@@ -152,9 +150,7 @@ def starting(request, tmp_path, monkeypatch):
     return node
 
 
-@pytest.mark.parametrize("active", [level.FIRST, level.NEWEST])
-def test_a_command_waits_for_the_key_of_a_new_cluster(starting, active):
-    identity.level(starting.folder).raise_to(active)
+def test_a_command_waits_for_the_key_of_a_new_cluster(starting):
     starting.key_at = 3.0
     assert admin_client.AdminClient(starting.given, as_json=True).status().epoch == 7
     assert starting.now == 3.0
@@ -171,12 +167,6 @@ def test_a_command_with_the_cluster_file_waits_for_the_key_too(run, starting, tm
 def test_the_wait_for_the_key_ends(run, starting):
     result = run("cluster", "status", "--dir", starting.given)
     assert (result.exit_code, "once all its nodes have met" in result.output) == (1, True)
-
-
-def test_no_command_waits_for_the_key_of_an_older_cluster(refused, starting):
-    identity.record_old_cluster(starting.folder)
-    assert "upgrade --finish" in refused("cluster", "status", "--dir", starting.given)
-    assert starting.now == 0
 
 
 def test_a_node_joins_a_local_cluster_in_its_directory(cluster, world, tmp_path):
@@ -197,9 +187,6 @@ def test_the_printed_join_has_the_tls_options(run, world, tmp_path, words):
 
 def test_a_rotation_updates_the_copy_of_the_key_that_it_used(cluster, world, tmp_path):
     admin.write_key(tmp_path, b"former", [("127.0.0.1", 1)], Tls())
-    assert "upgrade --finish" in cluster("rotate-key", 2)
-    world.level = features.KEY_ROTATION
-    world.run(1)
     assert "would replace the admin key" in cluster("rotate-key --dry-run")
     assert admin._read(tmp_path / admin.FILE_NAME).key == b"former"
     assert "other copies no longer work" in cluster("rotate-key")
@@ -208,9 +195,6 @@ def test_a_rotation_updates_the_copy_of_the_key_that_it_used(cluster, world, tmp
 
 @pytest.mark.ci
 def test_a_database_is_created_and_changed(cluster, world):
-    assert "upgrade --finish" in cluster("set --db 2 memory 1GB", 2)
-    world.level = features.DATABASES
-    world.run(1)
     before = world.map
     assert "nothing was changed" in cluster("set --db 2 memory 1GB --dry-run")
     cluster("set --db 2 replicas 4", 2)
@@ -348,7 +332,7 @@ def test_settings_of_a_database(words, admin_request):
         ("set moves", "exactly one value"),
         ("set repair-after 0", "or never"),
         ("set replicas eu=1,eu=2", "listed twice"),
-        ("drain a --for 5", "such as 90s"),
+        ("drain a --for 5", "such as 500ms, 90s"),
         (f"cancel {2**64}", "too large"),
         ("status", "admin.key: not found"),
     ],

@@ -25,6 +25,8 @@ def test_example(start: Callable[..., subprocess.Popen[bytes]], path: Path) -> N
     assert process.returncode == 0, err.decode()
     assert err == b""
     assert out.count(b"\n") >= 1
+    if path.stem == "gateway":
+        assert b"acknowledged: True, copies: 3000, down: ['eu-1', 'us-0']" in out
     if path.stem == "simulated_machine":  # it plants a mistake
         sound, broken = out.decode().split("ForgetfulBank:")
         assert "nothing was found" in sound
@@ -35,5 +37,7 @@ def test_there_are_examples() -> None:
     assert len(EXAMPLES) >= 9
     # These have a network of their own.
     room = {"replicated_machine": 85, "decide_one_value": 65, "durable_counter": 170}
+    room["gateway"] = 90
+    room["async_appends"] = 60  # a class to copy, and a program that uses it
     for path in EXAMPLES:
         assert len(path.read_text("utf-8").splitlines()) <= room.get(path.stem, 50)

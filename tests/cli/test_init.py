@@ -148,6 +148,7 @@ def test_the_needs_are_the_least_without_a_warning(run, folder, data):
 @pytest.mark.parametrize("nodes", [1, 4])
 def test_the_memory_is_shown_with_its_parts(run, data, nodes):
     words = "init", "orders", *(f"eu=10.0.1.{n},nodes={nodes}" for n in (1, 2, 3)), f"--data={data}"
+    words += (f"--shards={3 * nodes}",)
     needs = predicted(run, *words)["machines"]["eu-1"]
     assert sum(needs["memory_parts"].values()) == needs["memory_bytes"]
     assert needs["memory_parts"]["data"] == needs["data_bytes"]
@@ -199,21 +200,21 @@ def test_any_way_to_write_the_file_keeps_its_comments(text):
     ("words", "shards"),
     [
         ((*MACHINES, *TRIPS, "--users=eu"), 1),
-        (("eu=10.0.1.1", "us=10.0.2.1,nodes=4", "ap=10.0.3.1", *TRIPS, "--users=us"), 4),
+        (("eu=10.0.1.1", "us=10.0.2.1,nodes=4", "ap=10.0.3.1", *TRIPS, "--users=us"), None),
         (("eu=10.0.1.1", "eu=10.0.1.2", "eu=10.0.1.3"), 1),
-        (("eu=10.0.1.1", "eu=10.0.1.2", "eu=10.0.1.3", "--replicas=1"), 3),
-        (("eu=10.0.1.1", "eu=10.0.1.2", "eu=10.0.1.3", "eu=10.0.1.4"), 4),
+        (("eu=10.0.1.1", "eu=10.0.1.2", "eu=10.0.1.3", "--replicas=1"), None),
+        (("eu=10.0.1.1", "eu=10.0.1.2", "eu=10.0.1.3", "eu=10.0.1.4"), None),
         ((*MACHINES, *TRIPS, "--users=eu", "--shards=6"), 6),
     ],
 )
-def test_each_node_that_may_lead_gets_one_shard_unless_all_hold_everything(run, words, shards):
-    said = run("init", "orders", *words, "--dry-run").stdout
-    assert f"and {shards} shard" in said
-    assert ("task queues" in said) == (shards > 1)
+def test_a_cluster_gets_one_shard_unless_nodes_would_be_idle(run, words, shards):
+    result = run("init", "orders", *words, "--dry-run")
+    assert f"and {shards} shard" in result.stdout if shards else "--shards is" in result.stderr
+    assert ("MGET is not atomic" in result.stdout + result.stderr) == (shards != 1)
 
 
 def test_several_nodes_share_a_machine_but_no_shard(run, tmp_path):
-    words = [f"eu=db{n}.example.com,nodes=3" for n in (1, 2, 3)]
+    words = [f"eu=db{n}.example.com,nodes=3" for n in (1, 2, 3)] + ["--shards=9"]
     assert predicted(run, "init", "big", *words)["survives"] == {"machines": 1, "datacenters": 0}
     run("init", "big", *words, "--tls-name", "store.example.com", "--tls-name", "10.9.9.9")
     own = tmp_path / "big/eu-4"

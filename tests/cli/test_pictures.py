@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from xml.etree import ElementTree
 
 import pytest
 
 from ringleader import HashRing, Node
-from ringleader.cli.plots import ring_figure
+from ringleader.cli.plots import ring_figure, save
 from ringleader.cli.rings.comparison import Measured
 from ringleader.cli.rings.comparison_plots import PANELS, comparison_figure
 from ringleader.cli.rings.movement_plots import movement_figure
@@ -48,3 +49,9 @@ def test_one_number_of_nodes_gets_bars_and_several_get_lines() -> None:
 def test_no_node_of_an_even_ring_is_the_fullest(placement: str, has_fullest: bool) -> None:
     circle = ring_figure(HashRing(["a", "b", "c"], placement=placement)).axes[0]
     assert any("fullest" in text.get_text() for text in circle.texts) == has_fullest
+
+
+@pytest.mark.filterwarnings("ignore:Glyph")
+def test_a_control_character_in_a_name_leaves_the_svg_valid(tmp_path) -> None:
+    save(ring_figure(HashRing(["a\x01b", "c--\x1b\uffff"])), str(tmp_path / "ring.svg"))
+    assert ElementTree.parse(tmp_path / "ring.svg").getroot().tag.endswith("svg")

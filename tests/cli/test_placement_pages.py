@@ -17,7 +17,7 @@ HOWTO = Path(__file__).parents[2] / "docs" / "howto"
 
 @pytest.mark.ci
 @pytest.mark.daily("files.md")
-@pytest.mark.parametrize("page", ["files.md", "move-data.md"])
+@pytest.mark.parametrize("page", ["files.md", "keys.md", "move-data.md"])
 def test_the_commands_of_a_page(page: str, run: Callable[..., Result]) -> None:
     """`cat` of a file that no command has written gives the reader's input, and `...` stands for
     output that the page leaves out."""

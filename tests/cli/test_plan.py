@@ -12,8 +12,9 @@ import pytest
 from click.testing import Result
 
 from ringleader import HashRing, Node, placement
+from ringleader._internal.sizes import format_bytes
 from ringleader.cli.rings import look
-from ringleader.cli.rings.amounts import format_bytes, format_seconds, parse_bytes, parse_rate
+from ringleader.cli.rings.amounts import format_seconds, parse_bytes, parse_rate, parse_seconds
 from ringleader.cli.rings.shared import BINS_MAX, bins_of, percent
 from ringleader.errors import SettingError
 from ringleader.placement import Replicas, load_ring
@@ -146,8 +147,8 @@ def test_plan_shows_phases_only_if_asked(run: Run) -> None:
     [
         "",
         "--policy 2 --concurrent 3 --spread zone",
-        "--policy eu=1 --new-policy eu=2,us=1 --one-step",
-        "--policy 2 --new-spread dc --bytes 1TB --rate 1GB/s --link eu:us=1MB/s --piece 100GB",
+        "--policy eu=1 --new-policy eu=2,us=1 --spread node --one-step",
+        "--policy 1 --new-spread dc --bytes 1TB --rate 1GB/s --link eu:us=1MB/s --piece 100GB",
     ],
 )
 def test_the_printed_call_gives_the_listed_phases(run: Run, options: str) -> None:
@@ -302,7 +303,7 @@ def test_refusals_of_plan(refused: Refused) -> None:
 def test_plot(run: Run, refused: Refused, without: Callable[[str], None]) -> None:
     pytest.importorskip("matplotlib")
     assert run("plot", "old.toml", "-o", "ring.png").stdout == "ring.png\n"
-    assert run("plot", "old.toml", "new.toml", "-o", "moves.png", "--policy", "2").exit_code == 0
+    assert run("plot", "old.toml", "new.toml", "-o", "moves.png", "--policy", "1").exit_code == 0
     assert Path("moves.png").read_bytes().startswith(b"\x89PNG")
     assert "--policy needs two rings" in refused("plot", "old.toml", "-o", "o.png", "--policy", "2")
     assert "--force" in refused("plot", "old.toml", "new.toml", "-o", "ring.png")
@@ -430,3 +431,12 @@ def test_refusals_of_balance(run: Run, refused: Refused) -> None:
     Path("ring.toml").write_text(toml(nodes_of("eu")), encoding="utf-8")
     assert "'us'" in refused("balance", "ring.toml", "--policy", "us=1")
     assert "--spread needs --policy" in refused("balance", "ring.toml", "--spread", "dc")
+
+
+def test_all_options_read_a_time_alike() -> None:
+    times = {"30": 30, "1.1h": 3960, ".5s": 0.5, "2 min": 120, "2m": 120, "7us": 7e-6, "1d": 86_400}
+    assert {text: parse_seconds("--wait", text) for text in times} == times
+    assert parse_seconds("--for", "0", needs_unit=True) == 0
+    for text in ("30", "soon", "-1s", "1e3s", "1M", "9" * 400 + "s", ""):
+        with pytest.raises(SettingError, match=r"^--for '.*' is not a time such as"):
+            parse_seconds("--for", text, needs_unit=True)

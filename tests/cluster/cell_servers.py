@@ -50,15 +50,16 @@ def ready(hosts: str, tls: ssl.SSLContext | None = None) -> str:
 
 
 @contextmanager
-def zookeeper_in(directory: Path) -> Iterator[str]:
+def zookeeper_in(directory: Path, port: int = 0) -> Iterator[str]:
     needs("java", str(JAR))
-    (port,) = free_ports(1)
+    port = port or free_ports(1)[0]
     (directory / "zoo.cfg").write_text(
         f"tickTime=1000\ndataDir={directory}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"
         "admin.enableServer=false\n",
         encoding="utf-8",
     )
     command = [*inside(), "java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp", str(JAR)]
+    command += ["-Dznode.container.checkIntervalMs=500"]
     command += ["org.apache.zookeeper.server.ZooKeeperServerMain", "zoo.cfg"]
     with subprocess.Popen(command, cwd=directory) as process:
         try:

@@ -23,10 +23,8 @@ from cluster import wan
 from cluster.cell_servers import secure
 from cluster.cells import CellCluster
 from cluster.processes import inside, wait_until
-from cluster.releases import THIRTEENTH, release
+from cluster.releases import LAST, release
 from support.needs import give_up
-
-from ringleader import HashRing
 
 WORKER = Path(__file__).with_name("fleet_worker.py")
 #: The round trips of the guides, in ms.
@@ -73,7 +71,7 @@ class Fleet:
 
     processes   the running workers, by their names.
     sick        the names of those that cannot load, with the number of locks that they keep.
-    released    the names of those that run the code of 0.11.0.
+    released    the names of those that run the code of the last release.
     """
 
     def __init__(self, folder, hosts, partitions, timeout_s, cluster=None, bug=""):
@@ -106,7 +104,7 @@ class Fleet:
 
     @cached_property
     def _release(self):
-        return release(THIRTEENTH, self.folder / "released")
+        return release(LAST, self.folder / "released")
 
     def end(self, name, how):
         process = self.processes.pop(name)
@@ -124,9 +122,6 @@ class Fleet:
                 return False
             if name not in self.sick:
                 owned[name] = notes.owned.keys()
-        if self.released & self.processes.keys():
-            ring, numbers = HashRing([*self.processes]), [*map(str, range(self.partitions))]
-            return all(owned[name] == {n for n in numbers if ring[n] == name} for name in owned)
         sizes = [*map(len, owned.values())]
         served = self.partitions - sum(self.sick.values())
         return len(set().union(*owned.values())) == served and max(sizes) - min(sizes) <= 1

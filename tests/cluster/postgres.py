@@ -1,15 +1,17 @@
-"""A PostgreSQL with its default settings, from Debian's package."""
+"""A PostgreSQL with its default settings, and a PgBouncer, from Debian's packages."""
 
 from __future__ import annotations
 
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from cluster.processes import wait_until
 from support.needs import give_up
@@ -39,3 +41,26 @@ def postgres() -> Iterator[str]:
                 yield f"postgresql://postgres@127.0.0.1:{port}/postgres"
             finally:
                 server.send_signal(signal.SIGQUIT)
+
+
+@contextmanager
+def pgbouncer(url: str) -> Iterator[str]:
+    """The URL of a pool in front of that database, which shares connections by transactions."""
+    theirs, (port,) = urlsplit(url).port, free_ports(1)
+    user = "postgres" if os.geteuid() == 0 else None
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder).chmod(0o755)
+        Path(folder, "users").write_text('"postgres" ""\n', "utf-8")
+        Path(folder, "pool.ini").write_text(
+            f"[databases]\npostgres = host=127.0.0.1 port={theirs}\n[pgbouncer]\n"
+            f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n"
+            "auth_type = trust\nauth_file = users\npool_mode = transaction\n",
+            "utf-8",
+        )
+        with subprocess.Popen(["pgbouncer", "pool.ini"], cwd=folder, user=user) as server:
+            try:
+                address = "127.0.0.1", port
+                wait_until(lambda: not socket.create_connection(address).close(), "it listens")
+                yield url.replace(f":{theirs}/", f":{port}/")
+            finally:
+                server.kill()

@@ -183,7 +183,6 @@ class Cluster:
         settings: more of the configuration's top level.
         network: where the nodes live; None: on 127.0.0.1.
         environment: more of the nodes' environment.
-        has_map: False keeps the cluster at level 3, as before `upgrade --finish`.
         tls: the context with which `connect` reaches nodes that demand TLS of clients.
     """
 
@@ -193,7 +192,6 @@ class Cluster:
     network: Network | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
     nodes: dict[str, Node] = field(default_factory=dict)
-    has_map: bool = True
     tls: ssl.SSLContext | None = None
 
     def __post_init__(self) -> None:
@@ -232,6 +230,8 @@ class Cluster:
             **self.settings,
             **changes,
         }
+        if self.network:
+            top["tls"] = {"peers": False} | top.get("tls", {})
         lines = [f"{key} = {_toml(value)}" for key, value in top.items()]
         newer = ["locks_port"] if "locks" in top else []  # earlier releases refuse the key
         for node in (each for each in self.nodes.values() if not each.has_joined):
@@ -320,13 +320,8 @@ class Cluster:
     def command(self, node: Node) -> list[str]:
         if node.has_joined:
             return [sys.executable, "-m", "ringleader", "serve", "--dir", str(node.directory)]
-        held_back = (
-            "from ringleader.runtime.datadir import level; level.NEWEST = 3; "
-            "from ringleader.cli.app import app; app()"
-        )
-        program = ("-m", "ringleader") if self.has_map else ("-c", held_back)
         return [
-            *(sys.executable, *program, "serve", "--config", str(self.config)),
+            *(sys.executable, "-m", "ringleader", "serve", "--config", str(self.config)),
             *("--node", node.name),
         ]
 

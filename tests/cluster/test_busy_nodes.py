@@ -23,7 +23,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(tmp_path_factory.mktemp("busy"), {"eu": 1, "us": 1, "ap": 1}, settings) as made:
         made.start()
         made.healthy(LEADER)
-        made.admin(LEADER, "set", "--db", "1", "redeliver", "on")
         for name in (LEADER, FOLLOWER):
             wait_until(lambda name=name: made.call(name, "INCR", "open", db=1), "it is open")
             made.call(name, "MSET", "a", 0, "b", 0)

@@ -7,9 +7,7 @@ from pathlib import Path
 
 import pytest
 from cluster.cells import LONG_S, CellCluster, greet
-from cluster.history import Load
 from cluster.processes import wait_until
-from cluster.releases import FIRST, release
 
 from ringleader.runtime.membership.map import map_file
 
@@ -38,29 +36,6 @@ def refetch(cluster: CellCluster, name: str) -> None:
 
 def wait_until_well(cluster: CellCluster) -> None:
     wait_until(lambda: cluster.run("status", "--check")[0] == 0, "all is well", step=0.2)
-
-
-@pytest.mark.ci
-def test_the_first_release_gets_a_cell_by_one_rolling_restart(tmp_path: Path) -> None:
-    first = release(FIRST, tmp_path / "first")
-    with CellCluster(tmp_path / "c") as cluster:
-        for node in cluster.nodes.values():
-            node.release = first
-        cluster.start()
-        with Load(cluster, 1, clients=2) as load:
-            load.wait_for_progress()
-            cluster.write_config(locks={})
-            for name, node in cluster.nodes.items():
-                assert cluster.stop(name) == {name: 0}
-                node.release = None
-                cluster.start(name)
-                load.wait_for_progress()
-            wait_for_words(cluster, "run `ringleader cluster upgrade --finish`")
-            assert_no_session(cluster, "eu-1")
-            assert cluster.run("cluster", "upgrade", "--finish")[0] == 0
-            sequencer = cluster.client("eu-1").take("/job")
-            assert cluster.client("eu-3").holds(sequencer)
-        load.verify()
 
 
 def test_files_that_name_different_cells_make_one(tmp_path: Path) -> None:

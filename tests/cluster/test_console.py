@@ -8,6 +8,7 @@ from __future__ import annotations
 import http.client
 import json
 import os
+import re
 import socket
 import statistics
 import threading
@@ -18,12 +19,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
+from urllib.request import urlopen
 
 import pytest
 from cluster.browser import Browser, chromium
 from cluster.cells import CellCluster, Client, rest
 from cluster.processes import ROOT, Cluster, Connection, wait_until
-from cluster.releases import FIRST, release
 from kazoo.security import make_digest_acl
 from support.ports import free_ports
 
@@ -213,6 +214,7 @@ def test_a_key_needs_the_password_and_stays_text(page: Browser, orders: CellClus
     with connect(orders) as connection:
         write(connection, "SET", key, MARKUP.encode() + b"\xff" + b"x" * 2000, "EX", 864_000)
         write(connection, "HSET", "cart", "a", 1, "b", 2)
+        write(connection, "SET", "long" * 150, "x")
     page.open(orders.nodes["us-1"].http_port)
     page.go("Where is my key?")
     page.enter("password", "wrong")
@@ -233,6 +235,16 @@ def test_a_key_needs_the_password_and_stays_text(page: Browser, orders: CellClus
     page.sees("cart is a hash of 2 fields, and does not expire")
     page.enter("key-name", "nothing")
     page.sees("nothing does not exist")
+    assert re.search(r"As of \d\d:\d\d:\d\d\.$", page.text("#key-result"))
+    page.driver.find_element("id", "key-name").send_keys("else")
+    assert not page.text("#key-result")
+    page.enter("key-name", "")
+    page.sees("Enter a key.", "#key-result")
+    page.enter("key-name", "long" * 150)
+    page.sees(f"{'long' * 150} is a string of 1 B", "#key-result")
+    page.run("document.getElementById('key-name').value = 'k'.repeat(30000)")
+    page.driver.find_element("css selector", "#key-form button").click()
+    page.sees("too long for the console", "#key-result")
     assert page.run("return localStorage.length + sessionStorage.length + document.cookie") == "0"
     assert "sésame" not in orders.logs()
 
@@ -296,6 +308,11 @@ def test_locks_with_waiters_and_a_session_in_jeopardy(page: Browser, orders: Cel
     wait_until(lambda: len(page.rows("Locks")) == 2, "one lock is left")
     assert [row[:2] for row in page.rows("Locks")] == [[f"/{MARKUP} 1 claim"], ["holds", MARKUP]]
     assert not page.run("return document.querySelector('main img, main b')")
+    page.enter("locks-part", "absent")
+    page.sees("No such lock is held")
+    page.driver.find_element("id", "locks-part").clear()
+    page.sees("holds worker-2")
+    assert re.search(r"As of \d\d:\d\d:\d\d\.$", page.text("#locks-result"))
 
 
 def test_it_follows_a_leaders_death_and_a_node_that_hangs(
@@ -309,9 +326,10 @@ def test_it_follows_a_leaders_death_and_a_node_that_hangs(
     with writing(orders, "eu-1"):
         time.sleep(22 * WANTS_PICTURES)
         orders.kill("us-1")
-        page.sees("us-1 is down; all shards have a leader", "#headline")
-        page.sees("us-1 is down: connection refused", "#problems li")
-        page.sees("fewer replicas for shard 0, 1, 2, 3, 4, 5", "#problems li")
+        page.sees("us-1 is down; one more failure can stop the service", "#verdict.warn")
+        page.sees("Next step for us-1: start the node", "#problems")
+        page.sees("us-1 is down: connection refused", "#problems")
+        page.sees("fewer replicas for shard 0, 1, 2, 3, 4, 5", "#problems")
         assert all(row[1] == "degraded" for row in page.rows("Shards"))
         assert (
             next(row for row in page.rows("Nodes") if row[0].startswith("us-1"))[8] == "\N{EN DASH}"
@@ -329,20 +347,106 @@ def test_it_follows_a_leaders_death_and_a_node_that_hangs(
     orders.pause("ap-1")
     try:
         page.sees("ap-1 does not answer", "#headline")
-        page.sees("ap-1 hangs or is cut off", "#problems li")
+        page.sees("ap-1 hangs or is cut off", "#problems")
         print(f"with a node that hangs: {page.open(orders.nodes['us-1'].http_port):.2f} s")
         page.sees("ap-1 does not answer", "#headline")
     finally:
         orders.resume("ap-1")
 
 
-def test_without_a_majority(page: Browser, orders: CellCluster) -> None:
-    page.open(orders.nodes["eu-1"].http_port)
-    orders.kill("us-1", "ap-1")
+def tabs(page: Browser, name: str) -> None:
+    """Make a picture of each tab."""
+    for link in ("Events", "Where is my key?", "What moves?", "Locks", "Now") * WANTS_PICTURES:
+        page.go(link)
+        picture(page, MORE / f"{name}-{link.split()[0].lower()}.png", 4)
+
+
+def test_with_one_node_down_and_then_without_a_majority(page: Browser, orders: CellCluster) -> None:
+    page.open(orders.nodes["eu-1"].http_port, "key")
+    page.enter("password", PASSWORD)
+    right = {"Ringleader-Password": quote(PASSWORD)}
+
+    def led_by_us() -> str | None:
+        found = (
+            it
+            for it in "abcdefgh"
+            if get(orders, "eu-1", "key", f"key={it}", **right)[1]["leader"] == "us-1"
+        )
+        return next(found, None)
+
+    page.enter("key-name", wait_until(led_by_us, "us-1 leads a key"))
+    page.sees("Leader us-1", "#key-result")
+    orders.kill("us-1")
+    wait_until(lambda: re.search("Leader (eu|ap)-1", page.text("#key-result")), "it is found anew")
+    page.go("What moves?")
+    page.sees("Coordinated by")
+
+    def survives_none() -> bool:
+        page.enter("plan-dc", "ap")
+        wait_until(lambda: page.text("#plan-summary") != "Planning…", "the plan has come")
+        return "now: no node" in page.text("#plan-result")
+
+    wait_until(survives_none, "the plan counts the node that is down", step=0.5)
+    tabs(page, "one-down")
+    page.go("Now")
+    orders.kill("ap-1")
+    page.sees("2 of 3 nodes do not answer; no reads, writes or locks are served", "#verdict.bad")
+    for words in ("No acknowledged write is lost", "start one of these nodes", "lost for good"):
+        page.sees(words, "#problems")
     page.sees("0 of 6 with a leader")
+    page.sees("may be outdated without a leader")
     page.sees("No leader was elected for shards 0, 1, 2, 3, 4, 5")
     assert [row[1:] for row in page.rows("Resources")[1:]] == [[DASH] * 4] * 2
-    picture(page, MORE / "no-majority.png")
+    assert {row[-1] for row in page.rows("Shards")} == {DASH}
+    tabs(page, "two-down")
+    page.go("Show all")
+    page.sees("Newest first", "#view-events")
+    assert page.run("return [scrollY, document.activeElement.text]") == [0, "Events"]
+
+
+def test_what_a_dead_node_knew_is_shown_as_unknown(browser: Browser, tmp_path: Path) -> None:
+    with Cluster(tmp_path, {"eu": 3}, {"shards": 3, "replicas": 1}) as cluster:
+        cluster.start()
+        cluster.healthy("eu-1")
+        for number in range(30):
+            cluster.call("eu-1", "SET", f"key:{number}", "x")
+
+        def has_sample() -> bool:
+            url = f"http://127.0.0.1:{cluster.nodes['eu-1'].http_port}/status?history"
+            with urlopen(url) as response:
+                return b'"peers":2' in response.read()
+
+        wait_until(has_sample, "a period is recorded", step=0.5)
+        shards = get(cluster, "eu-1", "now")[1]["shards"]["shown"]
+        (own,) = (it for it in shards if it["replicas"] == ["eu-1"])
+        cluster.kill("eu-2", "eu-3")
+        browser.open(cluster.nodes["eu-1"].http_port)
+        browser.sees(f"Keys {own['keys']} or more without 2 shards that cannot be reached")
+        browser.sees("no reads or writes of shard ", "#headline")
+        lost = [row[4:] for row in browser.rows("Shards") if row[0] != str(own["id"])]
+        assert lost == [[DASH] * 4] * 2
+        browser.sees("a node's figures are missing")
+        assert get(cluster, "eu-1", "history")[1]["samples"][0]["rate"] is None
+        picture(browser, MORE / "unreachable-shards.png", 12)
+        browser.leave()
+
+
+@pytest.mark.soak
+def test_a_node_that_stood_still_blames_nobody_else(page: Browser, orders: CellCluster) -> None:
+    began_s = time.time()
+    orders.pause("ap-1")
+    time.sleep(25)
+    orders.resume("ap-1")
+    page.open(orders.nodes["ap-1"].http_port, "events")
+    for _ in range(80):
+        assert "Errno" not in page.text()
+        time.sleep(0.1)
+    page.sees("ap-1 stood still (for 2", "#view-events")
+    page.sees(WELL, "#headline")
+    events = [it for it in get(orders, "ap-1", "history")[1]["events"] if it["at_s"] > began_s]
+    said = " ".join(f"{it['text']} {it['why']}" for it in events)
+    assert not re.search("(eu|us)-1 (stopped|is not|does not)|No leader", said), said
+    picture(page, MORE / "stood-still.png")
 
 
 def test_databases_and_low_memory(page: Browser, orders: CellCluster) -> None:
@@ -421,31 +525,13 @@ def test_a_member_shows_its_objects(browser: Browser, tmp_path: Path) -> None:
         ]
         browser.sees("Requests 0 per second", ".chart")
         browser.sees("c started")
+        browser.sees("Shards 1 of 1 led by")
         shown = [(DASH, str(ports[3])), (DASH, str(ports[4])), (str(client_port), DASH)]
         wait_until(
             lambda: [(row[2], row[-1]) for row in browser.rows("Addresses")] == shown,
             "each member has put its ports into the map",
         )
         picture(browser, MORE / "objects.png", 3)
-        browser.leave()
-
-
-def test_a_node_of_an_older_release_shows_dashes(browser: Browser, tmp_path: Path) -> None:
-    old = release(FIRST, tmp_path / "old")
-    with Cluster(tmp_path / "c", {"eu": 2}, {"replicas": 2}) as cluster:
-        for node in cluster.nodes.values():
-            node.release = old
-        cluster.start()
-        cluster.stop("eu-1")
-        cluster.nodes["eu-1"].release = None
-        cluster.start("eu-1")
-        browser.open(cluster.nodes["eu-1"].http_port)
-        browser.sees("2 of 2 up")
-        browser.sees("eu-1 started")
-        wait_until(lambda: " %" in browser.rows("Resources")[0][3], "CPU is shown")
-        assert browser.rows("Resources")[1][:4] == ["eu-2", DASH, DASH, DASH]
-        assert not browser.errors()
-        picture(browser, MORE / "older-release.png")
         browser.leave()
 
 
@@ -507,16 +593,13 @@ def test_a_plan_changes_nothing_and_moves_show_progress(page: Browser, orders: C
     picture(page, MORE / "move-events.png")
 
 
-def test_without_map_locks_and_password_and_then_without_its_node(
+def test_without_locks_and_password_and_then_without_its_node(
     browser: Browser, tmp_path: Path
 ) -> None:
-    with Cluster(tmp_path, {"eu": 1}, has_map=False) as cluster:
+    with Cluster(tmp_path, {"eu": 1}) as cluster:
         cluster.start()
         browser.open(cluster.nodes["eu-1"].http_port)
         browser.sees("1 of 1 up")
-        browser.go("What moves?")
-        browser.sees("this cluster has no map yet")
-        assert "no map" in get(cluster, "eu-1", "plan", "dc=eu")[1]["error"]
         browser.go("Locks")
         browser.sees("This cluster has no lock service.")
         browser.go("Where is my key?")
@@ -524,8 +607,12 @@ def test_without_map_locks_and_password_and_then_without_its_node(
         browser.sees("k does not exist")
         assert get(cluster, "eu-1", "key", "key=k", Host="rebound.example")[0] == 403
         assert not browser.errors()
-        browser.go("Now")
+        browser.go("Locks")
         cluster.kill()
         browser.sees("eu-1, which served this page, does not answer", "#headline")
+        time.sleep(1.5)  # the view asks once a second
+        assert "This cluster has no lock service." in browser.text("#locks-result")
+        browser.go("Now")
+        browser.sees("1 of 1 up")
         picture(browser, MORE / "lost.png")
     browser.leave()

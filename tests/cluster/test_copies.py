@@ -105,9 +105,8 @@ def test_all_nodes_of_a_grown_cluster_take_each_other_s_addresses(tmp_path: Path
         cluster.healthy("eu-2")
 
 
-@pytest.mark.parametrize("has_map", [True, False])
-def test_one_edited_address_needs_no_command(tmp_path: Path, has_map: bool) -> None:
-    with Cluster(tmp_path / "c", settings={"shards": 1}, has_map=has_map) as cluster:
+def test_one_edited_address_needs_no_command(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "c", settings={"shards": 1}) as cluster:
         cluster.start()
         cluster.call("eu-1", "SET", "k", "v")
         cluster.stop("eu-3")

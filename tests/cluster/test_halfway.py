@@ -11,12 +11,14 @@ import time
 from pathlib import Path
 
 import pytest
+from cluster.archives import COMMITS
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
-from cluster.releases import FIFTH, FOURTH, SIXTH, release
+from cluster.releases import release
 
 pytestmark = pytest.mark.soak
 
+FOURTH, FIFTH, SIXTH = COMMITS[4], COMMITS[5], COMMITS[6]
 #: The method of each release that takes the step after a stage.
 STAGES = {
     "no-map-file": {FOURTH: "_enrol", FIFTH: "_adopt_map", SIXTH: "_adopt_map"},
@@ -50,7 +52,6 @@ def use(cluster: CellCluster, code: Path | None) -> None:
 def upgrade(cluster: CellCluster) -> None:
     use(cluster, None)
     cluster.start()
-    wait_until(lambda: cluster.run("cluster", "upgrade", "--finish")[0] == 0, "it is finished")
     wait_until(lambda: cluster.run("status", "--check")[0] == 0, "all is well", step=0.2)
     assert cluster.healthy("eu-1")["epoch"] > 0
 

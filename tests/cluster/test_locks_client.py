@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import base64
+import hashlib
 import itertools
 import json
 import os
@@ -26,7 +28,7 @@ from cluster.processes import inside, wait_until
 from support.certificates import Authority
 
 import ringleader
-from ringleader import errors, locks
+from ringleader import errors, live, locks
 from ringleader.cli.app import app
 from ringleader.locks import aio
 
@@ -386,10 +388,77 @@ def test_an_interrupt_strands_no_claim(cell: locks.Cell, path: str) -> None:
 @pytest.mark.ci("ours")
 @on_both
 def test_a_deleted_claim_is_lost(hosts: str, cell: locks.Cell, path: str) -> None:
-    with locks.connect(hosts, timeout=4) as holder, holder.lock(path) as held:
-        cell.delete(f"{path}/{cell.children(path)[0]}")
-        assert held.lost.wait(PATIENCE_S)
-        assert not held
+    def lose(then: Callable[[locks.Held], object]) -> None:
+        with holder.lock(path) as held:
+            cell.delete(f"{path}/{cell.children(path)[0]}")
+            then(held)
+
+    with locks.connect(hosts, timeout=4) as holder:
+        seen = []
+        with pytest.raises(errors.LockLost, match=path):
+            lose(lambda held: seen.extend([held.lost.wait(PATIENCE_S), bool(held)]))
+        assert seen == [True, False]
+        with pytest.raises(errors.LockLost):
+            lose(bool)  # no watch has told yet
+        with pytest.raises(ZeroDivisionError):
+            lose(lambda held: held.lost.wait(PATIENCE_S) / 0)
+
+
+def test_an_async_block_whose_lock_was_lost_raises(hosts: str, path: str) -> None:
+    async def main() -> None:
+        async with aio.connect(hosts) as cell, cell.lock(path):
+            await cell.delete(f"{path}/{(await cell.children(path))[0]}")
+
+    with pytest.raises(errors.LockLost):
+        asyncio.run(main())
+
+
+def test_zookeeper_removes_the_paths_of_locks_unless_they_have_data(
+    zookeeper: str, path: str
+) -> None:
+    with locks.connect(zookeeper) as other:
+        with locks.connect(zookeeper, timeout=2) as cell:
+            for name in ("written", "replaced", "busy", "empty/below"):
+                cell.lock(f"{path}/{name}").release()
+            other.set(f"{path}/written", b"paid")
+            other.delete(f"{path}/replaced")
+            other.create(f"{path}/replaced", b"new")
+            with other.lock(f"{path}/busy"):
+                wait_until(lambda: "empty" not in other.children(path), "it is removed")
+            cell.lock(f"{path}/last").release()
+        assert other.children(path) == ["replaced", "written"]
+
+
+def test_on_zookeeper_the_znodes_of_a_login_are_closed_unless_it_shares_them(
+    zookeeper: str, path: str
+) -> None:
+    shop: dict[str, Any] = {"user": "shop", "password": "secret"}
+    with locks.connect(zookeeper) as other, locks.connect(zookeeper, **shop) as cell:
+        other.create(path)
+        cell.set(f"{path}/data/url", b"secret")
+        with (
+            cell.lock(f"{path}/lock"),
+            live.own(zookeeper, f"{path}/own", "a", partitions=1, **shop) as owner,
+        ):
+            wait_until(lambda: owner.owned and cell.exists(f"{path}/own/assignment"), "it serves")
+            closed = [f"{path}/{name}" for name in ("data", "lock", "own")]
+            for each in closed:
+                closed += [f"{each}/{name}" for name in cell.children(each)]
+                with pytest.raises(errors.AccessDenied):
+                    other.get(each)
+            assert len(closed) == 11
+        digest = base64.b64encode(hashlib.sha1(b"billing:other").digest()).decode()
+        acl = f"auth::cdrwa,digest:billing:{digest}:cdrw,world:anyone:r"
+        with locks.connect(zookeeper, acl=acl, **shop) as sharing:
+            sharing.set(f"{path}/shared", b"1")
+        assert other.get(f"{path}/shared") == b"1"
+        with pytest.raises(errors.AccessDenied):
+            other.lock(f"{path}/shared")
+        with locks.connect(zookeeper, user="billing", password="other") as billing:
+            assert billing.lock(f"{path}/shared")
+    for wrong in ("", "shop", "world:anyone:x", 1):
+        with pytest.raises((errors.SettingError, errors.SettingTypeError), match="acl must"):
+            locks.connect(zookeeper, acl=wrong)
 
 
 HOLDER = """
@@ -729,3 +798,17 @@ def test_a_command_ends_before_another_holds(
         assert list(pool.map(survivors, range(4))) == [[]] * 4
     stopped.send_signal(signal.SIGCONT)
     assert (cut.wait(), stopped.wait(), unkept.wait()) == (76, 76, 128 + signal.SIGKILL)
+
+
+def test_an_election_outlives_a_zookeeper_that_loses_its_data(tmp_path: Path) -> None:
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+    with ExitStack() as stack:
+        with zookeeper_in(tmp_path / "old") as hosts:
+            election = stack.enter_context(locks.Election(ready(hosts), "/leader", timeout=2))
+            old = election.cell()
+            for _ in range(20):
+                old.set("/leader", b"")
+        with zookeeper_in(tmp_path / "new", int(hosts.rpartition(":")[2])):
+            assert (bool(election.campaign(PATIENCE_S)), old.state) == (True, "lost")
+            election.close()

@@ -483,3 +483,29 @@ def test_a_late_handshake_is_overtaken_by_one_with_another_server(tmp_path):
             assert cell.check(held.sequencer)
             assert cell._session._server == hosts[2]
         in_loop(main())
+
+
+@pytest.mark.ci("ours")
+def test_the_guides_leader_ends_its_work_before_the_next_begins(hosts, path):
+    page = (ROOT / "docs/howto/locks.md").read_text("utf-8")
+    (block,) = [each for each in page.split("```python") if "def stop(" in each]
+    source = block.partition("threading.Thread(")[0].replace("/jobs/leader", path)
+    first, second = ({"locks": locks, "hosts": hosts} for _ in range(2))
+    events = Queue()
+
+    def work(name):
+        events.put(f"{name} begins")
+        time.sleep(0.3)
+        events.put(f"{name} ends")
+
+    with ThreadPoolExecutor() as pool, ExitStack() as stack:
+        for replica in (first, second):
+            exec(source, replica)
+            stack.callback(replica["stop"])
+        leading = [pool.submit(first["lead"], lambda: work("first"))]
+        seen = [events.get(timeout=LONG_S)]
+        leading.append(pool.submit(second["lead"], lambda: work("second")))
+        first["stop"]()
+        while seen[-1] != "second begins":
+            seen.append(events.get(timeout=LONG_S))
+    assert (seen[-2], [each.result() for each in leading]) == ("first ends", [None, None])

@@ -15,7 +15,6 @@ from cluster.history import read_all
 from cluster.pages import health, status
 from cluster.processes import Cluster, wait_until
 
-from ringleader._internal import features
 from ringleader.cli.app import app
 from ringleader.runtime.datadir import identity
 
@@ -112,20 +111,11 @@ def test_a_disk_that_was_not_mounted(tmp_path: Path, consensus: str) -> None:
         write(cluster, b, ["more"])
 
 
-@pytest.mark.parametrize(
-    ("consensus", "has_map", "has_flag"),
-    [
-        ("raft", True, True),
-        ("paxos", True, True),
-        ("raft", False, False),
-        ("paxos", False, False),
-        ("raft", False, True),
-    ],
-)
-def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool, has_flag: bool) -> None:
+@pytest.mark.parametrize("has_flag", [True, False])
+def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_flag: bool) -> None:
     """There is no quorum of the others; but the other one has everything."""
     settings = {"consensus": consensus, "shards": 2, "replicas": 2}
-    with Cluster(tmp_path / "c", dcs={"eu": 2}, settings=settings, has_map=has_map) as cluster:
+    with Cluster(tmp_path / "c", dcs={"eu": 2}, settings=settings) as cluster:
         a, b = cluster.nodes
         cluster.start()
         write(cluster, a, KEYS)
@@ -139,11 +129,6 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool, has_
         # It is as good as the other one was.
         cluster.kill(a)
         shutil.rmtree(cluster.nodes[a].directory)
-        if not has_map:  # now the level has just risen, and the first map needs both
-            cluster.kill(b)
-            identity.level(cluster.nodes[b].directory).raise_to(features.MAPPED)
-            cluster.has_map = True
-            cluster.launch(b)
         cluster.launch(a, options=["--refetch"] * has_flag)
         wait_until((cluster.nodes[a].directory / "refetch.json").exists, "it fetches all data")
         cluster.wait_ready()

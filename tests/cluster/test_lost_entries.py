@@ -56,19 +56,15 @@ def put_back_older_image(cluster: Cluster, name: str, leader: str, third: str) -
     cluster.start(name)
 
 
-@pytest.mark.ci("True-paxos")
+@pytest.mark.ci("paxos")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.parametrize("has_map", [True, False])
-def test_a_follower_with_an_older_image_counts_again(
-    tmp_path: Path, consensus: str, has_map: bool
-) -> None:
+def test_a_follower_with_an_older_image_counts_again(tmp_path: Path, consensus: str) -> None:
     # Only the leader that got the acknowledgements can notice, so no election may come between.
     timing = {"election_ms": 2000, "heartbeat_ms": 100, "tick_ms": 50}
     settings = {"consensus": consensus, "shards": 1, "timing": timing}
-    with Cluster(tmp_path / "c", settings=settings, has_map=has_map) as cluster:
+    with Cluster(tmp_path / "c", settings=settings) as cluster:
         cluster.start()
-        if has_map:
-            cluster.healthy("eu-1")
+        cluster.healthy("eu-1")
         wait_until(lambda: cluster.leader("k") == "eu-1", "the preferred node leads")
         directory = cluster.nodes["eu-3"].directory
         put_back_older_image(cluster, "eu-3", "eu-1", "eu-2")
@@ -77,10 +73,6 @@ def test_a_follower_with_an_older_image_counts_again(
             return event in cluster.nodes["eu-1"].log.read_text("utf-8")
 
         wait_until(partial(leader_has_logged, "lost entries that it had"), "the leader notices")
-        if not has_map:  # at that level, no leader may tell the follower
-            assert leader_has_logged("restart that node with --refetch")
-            cluster.kill("eu-3")
-            cluster.launch("eu-3", options=["--refetch"])
         wait_until(lambda: [*directory.glob("log.replaced-*")], "the old log is moved aside")
         wait_until(lambda: health(cluster, "eu-3")[0] == 200, "the node is healthy")
         cluster.kill("eu-2")

@@ -51,7 +51,7 @@ PAGES_NOT_RUN = {
     "docs/howto/datacenters.md": "it starts its own cluster: test_manual_trials.py runs it",
     **{
         f"docs/howto/{page}.md": "it shows outputs, which cli/test_placement_pages.py compares"
-        for page in ("files", "move-data")
+        for page in ("files", "keys", "move-data")
     },
     "docs/reference/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
     "deploy/README.md": "it needs containers: test_compose.py and kubernetes/test_guide.py run it",

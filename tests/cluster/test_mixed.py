@@ -1,9 +1,8 @@
-"""Nodes of a release and of today in one cluster, under kills, stops, moves and splits."""
+"""Nodes of the last release and of today in one cluster, under kills, stops, moves and splits."""
 
 from __future__ import annotations
 
 import shutil
-import subprocess
 import time
 from pathlib import Path
 
@@ -12,39 +11,16 @@ from cluster.history import Load
 from cluster.nemesis import Nemesis
 from cluster.pages import status as node_status
 from cluster.processes import Cluster, wait_until
-from cluster.releases import FIRST, FOURTH, release
+from cluster.releases import LAST, release
 from support.scale import SEED, scaled
+
+from ringleader.runtime.datadir.level import OLDEST
 
 pytestmark = pytest.mark.soak
 
 #: Snapshots go from one version to the other.  And logs stay short: an uncompiled log is slow.
 BALLAST_BYTES = 30_000
 REST_SECONDS = 10.0
-
-CRC_IN_C = """
-unsigned crc32c(const unsigned char *data, unsigned count, unsigned value) {
-    for (value = ~value; count--; ) {
-        value ^= *data++;
-        for (int bit = 0; bit < 8; bit++) value = value >> 1 ^ (value & 1 ? 0x82F63B78 : 0);
-    }
-    return ~value;
-}
-"""
-CRC_IN_PYTHON = """
-import ctypes
-_library = ctypes.CDLL(__file__ + ".so")
-def _crc32c(data, value):
-    return _library.crc32c(bytes(data), len(data), ctypes.c_uint(value)) & MASK32
-"""
-
-
-def with_fast_crc(code: Path) -> Path:
-    """The first release runs uncompiled.  Its own CRC would stall it for seconds at each start."""
-    twin = code / "ringleader/_reference/hashing.py"
-    command = ["cc", "-O2", "-shared", "-fPIC", "-xc", "-", "-o", f"{twin}.so"]
-    subprocess.run(command, input=CRC_IN_C, encoding="utf-8", check=True)
-    twin.write_text(twin.read_text("utf-8") + CRC_IN_PYTHON, encoding="utf-8")
-    return code
 
 
 class Mixer(Nemesis):
@@ -60,13 +36,13 @@ class Mixer(Nemesis):
             node.release = self.rng.choice((self.old, None))
             if len({each.release for each in nodes}) == 1:
                 node.release = None if node.release else self.old
-            self._tell(f"{node.name} will run {FIRST if node.release else 'this tree'}")
+            self._tell(f"{node.name} will run {LAST if node.release else 'this tree'}")
         super().heal()
         time.sleep(REST_SECONDS)
 
 
 def test_versions_are_mixed(tmp_path: Path, consensus: str) -> None:
-    old = with_fast_crc(release(FIRST, tmp_path / "first"))
+    old = release(LAST, tmp_path / "last")
     settings = {"consensus": consensus, "shards": 2, "timing": {"election_ms": 400}}
     with Cluster(tmp_path / "c", settings=settings) as cluster:
         for node in cluster.nodes.values():
@@ -87,7 +63,7 @@ def test_versions_are_mixed(tmp_path: Path, consensus: str) -> None:
 @pytest.mark.soak("paxos")
 @pytest.mark.ci("raft")
 def test_a_mixed_cluster_joins_moves_splits_and_refetches(tmp_path: Path, consensus: str) -> None:
-    old = with_fast_crc(release(FOURTH, tmp_path / "fourth"))
+    old = release(LAST, tmp_path / "last")
     # On a busy machine, the uncompiled release needs half a second for a round trip.
     settings = {"consensus": consensus, "shards": 2, "timing": {"election_ms": 1500}}
     with Cluster(tmp_path / "c", settings=settings) as cluster:
@@ -113,6 +89,6 @@ def test_a_mixed_cluster_joins_moves_splits_and_refetches(tmp_path: Path, consen
                 load.wait_for_progress()
         load.verify()
         status = cluster.healthy("eu-1")
-        assert status["level"] == 4
+        assert status["level"] == OLDEST
         assert node_status(cluster, "eu-4")["shards"]
         assert len(cluster.call("eu-2", "CLUSTER", "SLOTS")) == 4

@@ -217,7 +217,7 @@ def test_an_operator_sees_what_nobody_serves(hosts, path, workers, caplog):
 
 
 @pytest.mark.ci("ours")
-def test_a_first_worker_that_hangs_keeps_only_what_its_threads_have_begun(workers):
+def test_a_first_worker_that_hangs_keeps_two_partitions(workers):
     began, may_end = [], threading.Event()
 
     def hang(partition, token):
@@ -226,8 +226,20 @@ def test_a_first_worker_that_hangs_keeps_only_what_its_threads_have_begun(worker
 
     workers.start("a", partitions=64, on_gain=hang, timeout=SHORT_S)
     workers.callback(may_end.set)
-    wait_until(lambda: len(began) == 16, "all its threads hang")
+    wait_until(lambda: len(began) == 2, "its first loads hang")
     owns(workers.start("b", partitions=64), {*range(64)} - {*began})
+    assert len(began) == 2
+
+
+@pytest.mark.ci("ours")
+def test_a_successor_that_hangs_keeps_two_partitions(workers):
+    have([a := workers.start("a"), workers.start("b")], 8, 8)
+    may_end = threading.Event()
+    b = workers.start("b", on_gain=lambda *_: may_end.wait(), timeout=SHORT_S)
+    workers.callback(may_end.set)
+    have([a, b], 14, 0)
+    may_end.set()
+    have([a, b], 8, 8)
 
 
 @pytest.mark.ci("ours")
@@ -280,6 +292,20 @@ def test_a_worker_whose_event_loop_hangs_leaves_and_returns(hosts, path, workers
 
     asyncio.run(asyncio.wait_for(main(), 60))
     assert caplog.text.count("the event loop has stood still for 2 s") == 1
+
+
+@pytest.mark.ci("ours-1.5-0")
+@pytest.mark.parametrize(("timeouts", "pauses"), [(1.5, 0), (3.5, 1)])
+def test_a_load_that_blocks_the_loop_ends(hosts, path, caplog, timeouts, pauses):
+    async def load(partition, token):
+        time.sleep(SHORT_S * timeouts)
+
+    async def main():
+        async with aio.own(hosts, path, "a", partitions=1, timeout=SHORT_S, on_gain=load) as owner:
+            await asyncio.to_thread(owns, owner, [0])
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+    assert caplog.text.count("gives its partitions up") == pauses
 
 
 def test_short_handlers_that_block_one_turn_of_the_loop_are_no_hang(hosts, path, caplog):
@@ -552,6 +578,31 @@ else:
 def test_a_child_owns_nothing_and_the_exit_hands_over(hosts, path):
     command = [*inside(), sys.executable, "-c", FORKER, hosts, path]
     assert subprocess.check_output(command, encoding="utf-8", timeout=60) == "None\nTrue\nsaved\n"
+
+
+EXITER = """
+import sys, time
+from ringleader import live, locks
+hosts, path = sys.argv[1:]
+cell = locks.connect(hosts)
+
+def save(own_path):
+    until_s = time.monotonic() + 2
+    while cell.children(own_path + "/members") and time.monotonic() < until_s:
+        time.sleep(0.01)
+    print(cell.children(own_path + "/members"))
+
+for each in (f"{path}/{number}" for number in range(8)):
+    owner = live.own(hosts, each, "a", partitions=1, on_release=lambda *_, at=each: save(at))
+    while not owner.owned:
+        time.sleep(0.01)
+"""
+
+
+@pytest.mark.ci("ours")
+def test_at_the_exit_the_others_are_told_while_the_handlers_run(hosts, path):
+    command = [*inside(), sys.executable, "-c", EXITER, hosts, path]
+    assert subprocess.check_output(command, encoding="utf-8", timeout=60) == "[]\n" * 8
 
 
 @pytest.mark.ci("ours")

@@ -73,7 +73,7 @@ def one_hangs(fleet, name):
 
 
 def go_back(fleet, name):
-    """One worker returns to 0.11.0.  Beside it, a sick worker comes and goes."""
+    """One worker returns to the last release.  Beside it, a sick worker comes and goes."""
     assert fleet.end(name, signal.SIGTERM) == 0
     fleet.start(name, is_released=True)
     settle(fleet)

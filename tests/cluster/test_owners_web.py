@@ -13,12 +13,14 @@ import textwrap
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from http.client import HTTPConnection
 
 import pytest
 from click.testing import CliRunner
+from cluster import wan
 from cluster.cell_servers import cell_of, ready
-from cluster.postgres import postgres
+from cluster.postgres import pgbouncer, postgres
 from cluster.processes import ROOT, inside, wait_until
 from support.needs import give_up
 from support.ports import free_ports
@@ -32,6 +34,7 @@ PAGE = (ROOT / "docs/howto/owners.md").read_text("utf-8")
 BLOCKS = [textwrap.dedent(each) for each in re.findall(r"```\w+\n(.*?)```", PAGE, re.S)]
 FILES = {found[1]: each for each in BLOCKS if (found := re.match(r"# (\w+\.py)", each))}
 KEYS = [f"user-{number}" for number in range(100)]
+CLONE_NEWNET = 0x40000000
 
 
 def block(beginning):
@@ -167,6 +170,62 @@ def test_a_server_hands_over_although_a_request_is_open(service, file):
             service.visit_all()
         assert request.result()[0] == 200
     service.servers["c"].wait(60)
+
+
+@pytest.mark.ci
+@pytest.mark.needs("pgbouncer")
+def test_a_worker_behind_pgbouncer_serves_unless_newer_tokens_are_stored(
+    psycopg, database, tmp_path, capfd
+):
+    with (
+        pgbouncer(database) as url,
+        cell_of(tmp_path / "cell", 1) as hosts,
+        Service(tmp_path, ready(hosts), url) as service,
+        psycopg.connect(database, autocommit=True) as db,
+    ):
+        db.execute("INSERT INTO tokens SELECT generate_series(0, 63), %s", [2**62])
+        service.start("a", "wsgi.py")
+        wait_until(lambda: "a new lock service?" in capfd.readouterr().err, "it says why")
+        assert service.readiness("a") == 503
+        db.execute("DELETE FROM tokens")
+        service.wait_ready("a")
+        service.visit_all()
+
+
+@pytest.mark.ci
+@pytest.mark.needs("nft", "ip", "unshare")
+def test_a_worker_serves_again_after_a_failover(psycopg, tmp_path):
+    """In a network of its own, the open connections lose all packets, and new ones work."""
+
+    def fail_over():
+        assert wan.libc.unshare(CLONE_NEWNET) == 0  # for this thread, and all that it starts
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        with (
+            postgres() as url,
+            cell_of(tmp_path / "cell", 1) as hosts,
+            Service(tmp_path, ready(hosts), url) as service,
+            psycopg.connect(url, autocommit=True) as db,
+        ):
+            db.execute(block("CREATE TABLE"))
+            service.start("a", "wsgi.py")
+            service.wait_ready("a")
+            service.visit_all()
+            found = db.execute("SELECT client_port FROM pg_stat_activity WHERE client_port > 0")
+            ports = ",".join(str(port) for (port,) in found)
+            rules = f"tcp sport {{{ports}}} drop; tcp dport {{{ports}}} drop;"
+            table = (
+                f"table ip lost {{ chain in {{ type filter hook input priority 0; {rules} }}; }}"
+            )
+            subprocess.run(["nft", table], check=True)
+            visit = partial(ask, service.addresses["a"], "POST", "/visits/new")
+            assert visit()[0] == 500
+            wait_until(lambda: visit() == (200, b"1"), "it serves again", 40)
+            service.visit_all()
+
+    if reason := wan.missing():
+        give_up(reason)
+    with ThreadPoolExecutor() as pool:
+        pool.submit(fail_over).result()
 
 
 FORKS = """

@@ -11,8 +11,6 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from cluster import releases
-from cluster.history import Load
 from cluster.processes import Cluster, Connection, Node, wait_until
 
 from ringleader.cli.app import app
@@ -127,54 +125,6 @@ def test_a_password_is_changed_dropped_and_added_node_by_node(cluster: Locked) -
             cluster.set_passwords(name, *passwords)
             cluster.restart(name)
     assert not any(cluster.count(name, '"reason": "password"') for name in cluster.nodes)
-
-
-def test_an_upgrade_turns_authentication_on_and_closes_no_connection(
-    cluster: Locked, tmp_path: Path
-) -> None:
-    older = releases.release(releases.FOURTH, tmp_path / "older")
-    for node in cluster.nodes.values():
-        node.release = older
-    cluster.start()
-    cluster.healthy("eu-1")
-    cluster.call("eu-1", "SET", "k", "v")
-    with Load(cluster, 1, clients=3, password="apple") as load:
-        load.wait_for_progress()
-        cluster.stop("eu-3")
-        shutil.rmtree(cluster.nodes["eu-3"].directory)
-        for name, options in (("eu-3", ["--refetch"]), ("eu-2", []), ("eu-1", [])):
-            cluster.nodes[name].release = None
-            cluster.restart(name, *options)
-            load.wait_for_progress()
-        before = [cluster.count(name, 'connected"') for name in cluster.nodes]
-        assert cluster.admin("eu-1", "upgrade", "--finish")["outcome"] == "done"
-        load.wait_for_progress()
-    load.verify()
-    assert cluster.call("eu-3", "GET", "k") == b"v"
-    assert [cluster.count(name, 'connected"') for name in cluster.nodes] == before
-    cluster.refuses_a_stranger_as("eu-2")
-
-
-def test_a_cluster_of_the_first_release_authenticates_after_one_finish(
-    cluster: Locked, tmp_path: Path
-) -> None:
-    older = releases.release(releases.FIRST, tmp_path / "older")
-    for node in cluster.nodes.values():
-        node.release = older
-    cluster.start()
-    finish = ["cluster", "upgrade", "--finish", "--config", str(cluster.config)]
-    with Load(cluster, 1, clients=3, password="apple") as load:
-        for name, node in cluster.nodes.items():
-            load.wait_for_progress()
-            cluster.stop(name)
-            node.release = None
-            cluster.start(name)
-        wait_until(lambda: CliRunner().invoke(app, finish).exit_code == 0, "it rises", step=0.5)
-        load.wait_for_progress()
-    load.verify()
-    cluster.healthy("eu-1")
-    assert not any(cluster.count(name, '"reason": "password"') for name in cluster.nodes)
-    cluster.refuses_a_stranger_as("eu-2")
 
 
 def test_a_restored_cluster_authenticates_and_has_another_key(

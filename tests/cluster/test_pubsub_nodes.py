@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 
 import pytest
 from cluster.processes import Cluster, wait_until
-from cluster.releases import SEVENTH, release
 
 pytestmark = pytest.mark.soak
 
@@ -59,37 +57,6 @@ def test_a_subscriber_is_closed_if_it_has_missed_a_message(tmp_path: Path) -> No
             wait_until(lambda: cluster.call("eu-1", "PUBSUB", "NUMSUB", "d")[1], "it is back")
             assert cluster.call("eu-1", "PUBLISH", "d", "m") == 1
             assert other.reply() == [b"message", b"d", b"m"]
-
-
-def test_messages_pass_between_released_and_new_nodes(tmp_path: Path) -> None:
-    script = "return redis.call('publish', 'c', 'script')"
-    with Cluster(tmp_path / "cluster", settings={"name": "demo", "shards": 1}) as cluster:
-        older = release(SEVENTH, tmp_path / "older")
-        for node in cluster.nodes.values():
-            node.release = older
-        cluster.start()
-        for name, node in cluster.nodes.items():
-            cluster.healthy("eu-1")
-            other = "eu-2" if name == "eu-1" else "eu-1"
-            with cluster.connect(other) as subscriber:
-                subscriber.call("SUBSCRIBE", "c")
-                assert cluster.stop(name) == {name: 0}
-                with pytest.raises(ConnectionError):  # below level 8, no node says what was lost
-                    subscriber.reply()
-            node.release = None
-            cluster.start(name)
-            cluster.healthy("eu-1")
-            wait_until(partial(all_get_all, cluster), "each node delivers the messages of each")
-            asked = partial(cluster.call, name, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "demo")
-            assert int(wait_until(asked, f"{name} is ready")[1]) == node.port
-        with cluster.connect("eu-3") as subscriber:
-            subscriber.call("SUBSCRIBE", "c")
-            cluster.admin("eu-1", "upgrade", "--finish")
-            for name in cluster.nodes:
-                counted = partial(cluster.call, name, "PUBSUB", "NUMSUB", "c")
-                wait_until(lambda counted=counted: counted()[1] == 1, f"{name} counts all nodes")
-            assert cluster.call("eu-2", "EVAL", script, 0) == 1
-            assert subscriber.reply() == [b"message", b"c", b"script"]
 
 
 def all_get_all(cluster: Cluster) -> bool:

@@ -1,4 +1,4 @@
-"""With `redeliver on`, real nodes return the elements that no client has got, and no others."""
+"""By default, real nodes return the elements that no client has got, and no others."""
 
 from __future__ import annotations
 
@@ -68,8 +68,6 @@ def test_only_unconfirmed_elements_return(tmp_path, has_tls):
         cluster.launch()
         wait_until(lambda: call("eu-1", "LPOP", "q") is None, "the database serves")
         wait_until(lambda: call("eu-1", "RPUSH", "first", 0) > 0, "it takes writes")
-        assert call("eu-1", "LPOP", "first") == b"0"  # from now on, a pop would take the fast path
-        cluster.admin("eu-1", "set", "--db", "1", "redeliver", "on")
         for name in ("eu-1", "eu-2"):
             wait_until(lambda name=name: returns_half_a_reply(name), "it redelivers")
         # On a busy machine a node may seem to fail, and then the element rightly returns.

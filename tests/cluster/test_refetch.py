@@ -28,23 +28,18 @@ def damage(directory: Path) -> str:
     return path.name
 
 
-@pytest.mark.soak("damaged-True-paxos")
+@pytest.mark.soak("damaged-paxos")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.parametrize(
-    ("loss", "has_map"),
-    # Without a map, a replica leaves and joins under its old name. With one, it gets a new id.
-    [("damaged", True), ("emptied", True), ("gone", True), ("emptied", False)],
-)
+@pytest.mark.parametrize("loss", ["damaged", "emptied", "gone"])
 def test_a_node_that_lost_its_log_becomes_a_voter_again(
-    tmp_path: Path, consensus: str, loss: str, has_map: bool
+    tmp_path: Path, consensus: str, loss: str
 ) -> None:
-    with Cluster(tmp_path / "c", settings={"consensus": consensus}, has_map=has_map) as cluster:
+    with Cluster(tmp_path / "c", settings={"consensus": consensus}) as cluster:
         cluster.start()
         for number in range(50):  # on a busy machine, an election can interrupt a write
             write = partial(cluster.call, "eu-1", "SET", f"k{number}", f"v{number}")
             assert wait_until(write, "the write is acknowledged") == b"OK"
-        if has_map:
-            wait_until((cluster.nodes["eu-3"].directory / "admin.key").exists, "it has the map")
+        wait_until((cluster.nodes["eu-3"].directory / "admin.key").exists, "it has the map")
         cluster.kill("eu-3")
         said = "another disk"
         if loss == "damaged":

@@ -31,7 +31,7 @@ def growth(connection: Connection, name: str) -> list[bool]:
     return refused
 
 
-def test_only_the_right_opens_the_reserve(tmp_path: Path) -> None:
+def test_the_right_opens_the_reserve_or_else_a_pop_does(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"shards": 1, "timing": {"election_ms": 2000}}) as cluster:
         cluster.start()
         cluster.healthy("eu-1")
@@ -50,7 +50,7 @@ def test_only_the_right_opens_the_reserve(tmp_path: Path) -> None:
             for number, (producer, worker) in enumerate(zip(producers, workers, strict=True)):
                 assert growth(producer, f"producer{number}") == [True] * 6
                 assert growth(worker, f"worker{number}") == [False] * 6
-                assert producer.call("RPOP", "jobs") == b"y"
+                assert cluster.call("eu-1", "LREM", "jobs", -1, "y", db=1) == 1
 
             workers[0].call("SET", "rest", bytes(90_000))
             wait_until(lambda: all(growth(workers[1], "full")), "the limit holds for all")
@@ -58,6 +58,8 @@ def test_only_the_right_opens_the_reserve(tmp_path: Path) -> None:
             cluster.call("eu-1", "ACL", "SETUSER", "worker", "noreserve")
             wait_until(lambda: not growth(producers[1], "again")[1], "only pushes are refused")
             assert growth(workers[2], "revoked")[0]
+            assert producers[2].call("RPOP", "jobs")  # which makes its host that of a worker
+            assert not growth(workers[2], "beside a worker")[0]
         finally:
             for connection in (*producers, *workers):
                 connection.close()

@@ -1,7 +1,8 @@
-"""A scheduled job runs once among several replicas: the guide's recipe, and `lock --once`."""
+"""A scheduled job runs once among several replicas: `once`, `lock --once`, and the guide."""
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import subprocess
@@ -12,30 +13,35 @@ import pytest
 from click.testing import CliRunner
 from cluster.cell_servers import Relay, cell_of, ready
 from cluster.processes import ROOT, inside, wait_until
+from support.needs import needs_root
 
-from ringleader import locks
+from ringleader import errors, locks
 from ringleader.cli.app import app
-from ringleader.cli.locks.slots import DoneSlots
 from ringleader.limits import ONCE_SLOTS_MAX
+from ringleader.locks import aio
 
 pytestmark = pytest.mark.ci
 
-#: The job takes the place of the guide's. The first to take the file `kill` dies amid its run.
+PAGE = (ROOT / "docs/howto/locks.md").read_text("utf-8")
+#: The job takes the place of the guide's. Its first run lasts until its replica is killed.
 REPLICA = """
-import os, signal, time
+import os, signal, sys, time
 from ringleader import locks
 
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 hosts = {hosts!r}
-{recipe}
 
-def report(slot, held):
+def note(word):
     with open("runs", "a", encoding="utf-8") as runs:
-        if os.path.exists("kill"):
-            os.remove("kill")
-            print("killed", slot, file=runs, flush=True)
-            os.kill(os.getpid(), signal.SIGKILL)
-        print("finished", slot, file=runs)
+        print(word, os.getpid(), file=runs)
 
+def job(slot, held):
+    note("began")
+    time.sleep(600 if open("runs", encoding="utf-8").read().count("began") == 1 else 0)
+    note("ended")
+
+{recipe}
+note("up")
 time.sleep(600)
 """
 
@@ -69,66 +75,147 @@ def lines_of(path):
     return path.read_text("utf-8").splitlines() if path.exists() else []
 
 
-def recipe_for_each_second():
-    page = (ROOT / "docs/howto/locks.md").read_text("utf-8")
-    (recipe,) = [it.partition("```")[0] for it in page.split("```python") if "apscheduler" in it]
-    changes = {"minute=0": 'second="*"', "T%H": "T%H:%M:%S", "(hosts)": "(hosts, timeout=3)"}
-    for old, new in changes.items():
+def test_the_guides_job_runs_once_through_a_rolling_deploy(hosts, python, tmp_path):
+    (recipe,) = [it.partition("```")[0] for it in PAGE.split("```python") if "apscheduler" in it]
+    changes = {"second=0": 'second="*"', "%Y-%m-%dT%H": "slot", "(hosts)": "(hosts, timeout=3)"}
+    for old, new in (changes | {", report)": ", job)"}).items():
         assert recipe.count(old) == 1
         recipe = recipe.replace(old, new)
-    return recipe
 
+    def pids(word):
+        return [int(it.split()[1]) for it in lines_of(tmp_path / "runs") if it.startswith(word)]
 
-def test_the_recipe_with_apscheduler_under_kills(hosts, python, tmp_path):
-    def slots(word):
-        return [it.split()[1] for it in lines_of(tmp_path / "runs") if it.startswith(word)]
+    def start():
+        replica = python("-c", REPLICA.format(hosts=hosts, recipe=recipe))
+        wait_until(lambda: replica.pid in pids("up"), "it has started", 60)
+        return replica
 
-    def run_for(count):
-        wanted = len(slots("finished")) + count
-        wait_until(lambda: len(slots("finished")) >= wanted, f"{count} more slots are done", 90)
-
-    def has_recorded():
-        return slots("finished")[-1].encode() in cell.get("/jobs/report/done")
-
-    program = REPLICA.format(hosts=hosts, recipe=recipe_for_each_second())
-    replicas = [python("-c", program) for _ in range(3)]
+    old = [start() for _ in range(2)]
+    wait_until(lambda: pids("began"), "the job has begun", 60)
+    worker, other = sorted(old, key=lambda it: it.pid not in pids("began"))
+    start()
+    other.terminate()
+    assert other.wait(30) == 0  # it does not wait for the job
+    start()
+    worker.kill()
     with locks.connect(hosts) as cell:
-        run_for(2)
-        with cell.lock("/jobs/report"):  # so the others wait for the replica that is killed
-            wait_until(lambda: len(cell.contenders("/jobs/report")) == 4, "all replicas wait", 60)
-        (tmp_path / "kill").touch()
-        wait_until(lambda: slots("killed"), "a replica is killed", 60)
-        run_for(2)
-        with cell.lock("/jobs/report"):  # a deploy replaces all replicas between two runs
-            assert has_recorded()
-            for replica in replicas:
-                replica.kill()
-        for _ in range(3):
-            python("-c", program)
-        run_for(2)
-    finished = slots("finished")
-    assert len(finished) == len(set(finished))
-    assert slots("killed")[0] in finished
+        wait_until(lambda: cell.exists("/jobs/report/done"), "the slot is done", 60)
+    start()
+    assert (len(pids("began")), len(pids("ended"))) == (2, 1)
 
 
-def test_the_command_runs_once_for_each_slot_under_kills(hosts, python, tmp_path):
-    def start(slot, script):
+@pytest.mark.needs("cron", "unshare")
+def test_cron_runs_the_guides_crontab(hosts, tmp_path):
+    """It sees only folders of its own, and runs the line at its start in place of each minute."""
+    needs_root()
+    (table,) = [it.partition("```")[0] for it in PAGE.split("```text\n") if "* * * * *" in it]
+    table = table.replace("* * * * *", "@reboot").replace("eu-1,eu-2,eu-3", hosts)
+    (tmp_path / "root").write_text(f"HOME={tmp_path}\n{table}".replace("/jobs/", "/cron/"), "utf-8")
+    (tmp_path / "report.sh").write_text("#!/bin/sh\necho ran >> runs\n", "utf-8")
+    (tmp_path / "report.sh").chmod(0o755)
+    script = f"""
+        for folder in /var/spool /run /etc/cron.d; do mount -t tmpfs none $folder; done
+        mkdir bin
+        find /usr/local/bin -name 'python*' -exec cp -a -t bin {{}} +
+        mount --bind bin /usr/local/bin
+        mount --bind /dev/null /etc/crontab
+        printf '#!/bin/sh\\nexec {sys.executable} -m ringleader "$@"\\n' > bin/ringleader
+        chmod +x bin/ringleader
+        install -D -m 600 root /var/spool/cron/crontabs/root
+        exec cron -f"""
+    command = [*inside(), "unshare", "--mount", "sh", "-ec", script]
+    with subprocess.Popen(command, cwd=tmp_path) as cron, locks.connect(hosts) as cell:
+        try:
+            wait_until(lambda: cell.exists("/cron/report/done"), "cron has done the slot", 60)
+        finally:
+            cron.kill()
+    assert lines_of(tmp_path / "runs") == ["ran"]
+
+
+def test_the_command_runs_once_for_each_slot(hosts, python, tmp_path):
+    def start(slot, script, *flags):
         lock = ("-m", "ringleader", "lock", "--hosts", hosts, "--timeout=4s", "--once", slot)
-        return python(*lock, "/cron", "--", "sh", "-c", script)
+        return python(*lock, *flags, "/command", "--", "sh", "-c", script)
 
-    def run(slot, script):
-        return start(slot, f"echo {slot} >> runs; {script}").wait()
+    def run(slot, script, *flags):
+        return start(slot, f"echo {slot} >> runs; {script}", *flags).wait()
 
-    doomed = start("a", "echo killed >> runs; sleep 600")
+    stopped = start("a", "trap 'exit 0' TERM; echo stopped >> runs; sleep 600 & wait")
     wait_until(lambda: lines_of(tmp_path / "runs"), "the first run has begun", 60)
-    others = [start("a", "echo a >> runs") for _ in range(2)]
-    os.killpg(doomed.pid, signal.SIGKILL)
-    assert [it.wait() for it in others] == [0, 0]
+    assert [run("a", "true"), run("a", "true", "--wait=0")] == [0, 75]
+    others = [start("a", "echo a >> runs", "--wait=1m") for _ in range(2)]
+    stopped.terminate()
+    assert [it.wait() for it in (stopped, *others)] == [76, 0, 0]
     codes = [run("b", "exit 3"), run("b", "true"), run("b", "exit 4"), run("a", "exit 5")]
     assert codes == [3, 0, 0, 0]
-    assert lines_of(tmp_path / "runs") == ["killed", "a", "b", "b"]
+    assert lines_of(tmp_path / "runs") == ["stopped", "a", "b", "b"]
     with locks.connect(hosts) as cell:
-        assert cell.get("/cron/done") == b"a b"
+        assert cell.get("/command/done") == b"a b"
+
+
+def test_a_job_that_was_told_to_stop_is_not_done(hosts):
+    def stop(slot, held):
+        relay.is_down = True
+        wait_until(lambda: not held, "it is in doubt", step=0.005)
+        relay.is_down = False
+        wait_until(lambda: held, "the session has survived", step=0.005)
+
+    with closing(Relay(hosts)) as relay, locks.connect(relay.host, timeout=6) as cell:
+        with pytest.raises(errors.LockLost, match="the slot a is not done"):
+            cell.once("/doubt", "a", stop)
+        assert cell.children("/doubt") == []
+
+
+@pytest.mark.daily
+def test_what_once_returns_and_refuses(hosts):
+    seen = []
+
+    async def coroutine(slot, held): ...
+
+    def job(slot, held):
+        seen.append((slot, bool(held), other.once("/plain", slot, job)))
+
+    with locks.connect(hosts) as cell, locks.connect(hosts) as other:
+        with pytest.raises(ZeroDivisionError):
+            cell.once("/plain", "a", lambda *_: 1 / 0)
+        for slot, wrong in [("a b", job), (1, job), ("a", None), ("a", coroutine)]:
+            with pytest.raises((errors.SettingError, errors.SettingTypeError)):
+                cell.once("/plain", slot, wrong)
+        assert [each.once("/plain", "a", job) for each in (cell, other)] == ["ran", "done"]
+        assert (seen, cell.children("/plain")) == ([("a", True, "busy")], ["done"])
+
+
+@pytest.mark.daily
+def test_a_cancelled_job_is_not_done_even_if_it_returns(hosts):
+    async def main():
+        async def stubborn(slot, held):
+            task.cancel()
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(60)
+
+        async with aio.connect(hosts) as cell:
+            await asyncio.wait([task := asyncio.create_task(cell.once("/aio", "a", stubborn))])
+            outcomes = [await cell.once("/aio", "a", lambda *_: asyncio.sleep(0)) for _ in "ab"]
+            return task.cancelled(), outcomes, await cell.children("/aio")
+
+    assert asyncio.run(main()) == (True, ["ran", "done"], ["done"])
+
+
+@pytest.mark.daily
+def test_a_job_that_handles_a_failure_in_its_task_group_is_done(hosts):
+    async def fail():
+        raise ConnectionError
+
+    async def job(slot, held):
+        with pytest.raises(ExceptionGroup):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(fail())
+
+    async def main():
+        async with aio.connect(hosts) as cell:
+            return [await cell.once("/group", "a", job) for _ in "ab"]
+
+    assert asyncio.run(main()) == ["ran", "done"]
 
 
 def test_a_slot_that_cannot_be_recorded_is_reported(hosts, python):
@@ -146,10 +233,8 @@ def test_only_the_newest_slots_are_kept_even_if_a_reply_is_lost(hosts):
     with closing(Relay(hosts)) as relay, locks.connect(relay.host, timeout=60) as cell:
         cell.set("/full/done", b" ".join(b"%d" % it for it in range(ONCE_SLOTS_MAX)))
         relay.lose_request = b" new"
-        DoneSlots(cell, "/full").add(b"new")
-        done = DoneSlots(cell, "/full")
-        assert [it in done for it in (b"0", b"1", b"new")] == [False, True, True]
-        assert not relay.lose_request
+        outcomes = [cell.once("/full", slot, lambda *_: None) for slot in ("new", "1", "new", "0")]
+        assert (outcomes, relay.lose_request) == (["ran", "done", "done", "ran"], b"")
 
 
 @pytest.mark.daily

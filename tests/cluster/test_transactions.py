@@ -7,10 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import os
 import shutil
-import subprocess
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +16,6 @@ from random import Random
 from typing import Any
 
 import pytest
-from cluster import releases
 from cluster.bank import ACCOUNTS, Bank, metric, transact
 from cluster.processes import Cluster, wait_until
 from cluster.test_backup import restore, run
@@ -187,42 +183,6 @@ def test_a_backup_starts_again_and_leaves_no_pause(
             bank.go_on()
         assert len(ids) >= 4
         bank.check_values(values_in(tmp_path / "backup"), done)
-
-
-def test_backups_across_the_upgrade(tmp_path: Path) -> None:
-    old, settings = releases.release(releases.FOURTH, tmp_path / "old"), {"shards": 3}
-
-    def old_backup(name: str) -> subprocess.CompletedProcess[str]:
-        words = ["backup", str(tmp_path / name), "--config", str(cluster.config), "--patience=0"]
-        return subprocess.run(
-            [sys.executable, "-m", "ringleader", *words],
-            env={**os.environ, "PYTHONPATH": str(old), "RINGLEADER_PURE": "1"},
-            capture_output=True,
-            encoding="utf-8",
-            check=False,
-        )
-
-    def new_backup(name: str) -> Any:
-        made = run("backup", tmp_path / name, "--config", cluster.config)
-        bank.check_values(values_in(tmp_path / name))
-        return made
-
-    with Cluster(tmp_path / "c", dcs={"eu": 1}, settings=settings) as cluster:
-        cluster.nodes["eu-1"].release = old
-        cluster.start()
-        bank = Bank(cluster)
-        assert "paused_ms" not in new_backup("of an old node")
-        cluster.stop()
-        cluster.nodes["eu-1"].release = None
-        cluster.start()
-        assert "paused_ms" not in new_backup("at level 4")
-        assert old_backup("old at level 4").returncode == 0
-        run("cluster", "upgrade", "--finish", "--config", cluster.config)
-        assert "paused_ms" in new_backup("at level 5")
-        refused = old_backup("old at level 5")
-        assert refused.returncode == 1
-        assert "the release that the nodes run" in " ".join(refused.stderr.split())
-        assert not (tmp_path / "old at level 5").exists()
 
 
 @pytest.mark.parametrize("role", ["coordinator", "leader"])

@@ -276,3 +276,17 @@ def test_an_acl_without_a_hash_is_listed(
     assert found.keys() == {"/e/own"}
     assert "without a password's hash" in found["/e/own"]
     assert theirs.get_acls("/e/own")[0] == [ANN]
+
+
+@pytest.mark.ci
+def test_no_copy_is_more_open_than_its_original(
+    transfer: Any, theirs: KazooClient, ours: KazooClient, cell: Ensemble, port: int
+) -> None:
+    theirs.create("/i", b"settings", [make_digest_acl("bob", "pw", all=True), READ_ONLY])
+    for place in (["--config", str(cell.config)], ["--to", f"zookeeper://127.0.0.1:{port}/j"]):
+        result = CliRunner().invoke(app, ["import", f"zookeeper://127.0.0.1:{port}/i", *place])
+        assert (result.exit_code, "would be open" in result.output) == (2, True), result.output
+    assert (ours.exists("/i"), theirs.exists("/j")) == (None, None)
+    ours.create("/i")
+    assert "ADMIN" in transfer("import", "/i", code=1)["problems"]["/i"]
+    assert (ours.get("/i")[0], ours.get_acls("/i")[0]) == (b"settings", [ANN])

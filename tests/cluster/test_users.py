@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import releases
 from cluster.cells import CellCluster, rest
 from cluster.processes import Cluster, Connection, wait_until
 
@@ -245,31 +244,6 @@ def test_a_user_in_the_store_the_locks_the_console_and_a_backup(
         wait_until(lambda: new.accepting("app", "app-secret"), "the user is restored")
 
 
-def test_no_change_of_users_stops_an_upgrade_or_a_backup(tmp_path: Path) -> None:
-    def backup() -> tuple[int, str]:
-        (tmp_path / "file").unlink(missing_ok=True)
-        return cluster.run("backup", str(tmp_path / "file"))
-
-    with Guarded(tmp_path / "c") as cluster:
-        older = releases.release(releases.SIXTH, tmp_path / "older")
-        for node in cluster.nodes.values():
-            node.release = older
-        cluster.start()
-        cluster.healthy("eu-1")
-        assert backup()[0] == 0  # by the password
-        cluster.call("eu-1", "ACL", "SETUSER", "default", "off")
-        assert "older release" in backup()[1]
-        for name, node in cluster.nodes.items():
-            cluster.stop(name)
-            node.release = None
-            cluster.launch(name)
-            cluster.healthy(name)
-            assert (result := backup())[0] == 0, result
-        assert (result := cluster.run("cluster", "upgrade", "--finish"))[0] == 0, result
-        cluster.admin("eu-1", "rotate-key")
-        assert (result := backup())[0] == 0, result
-
-
 def test_the_status_shows_settings_that_are_not_in_effect(tmp_path: Path) -> None:
     with Guarded(tmp_path, 1) as cluster:
         cluster.start()
@@ -296,23 +270,3 @@ def test_the_status_shows_settings_that_are_not_in_effect(tmp_path: Path) -> Non
         cluster.start()
         says(cluster, "has a password that its password file lacks")
         assert cluster.run("status", "--check")[0] == 1
-
-
-def test_users_wait_for_the_end_of_an_upgrade(tmp_path: Path) -> None:
-    with Guarded(tmp_path / "c") as cluster:
-        older = releases.release(releases.FIFTH, tmp_path / "older")
-        for node in cluster.nodes.values():
-            node.release = older
-        cluster.start()
-        cluster.healthy("eu-1")
-        for name, node in cluster.nodes.items():
-            cluster.stop(name)
-            node.release = None
-            cluster.start(name)
-            cluster.healthy(name)
-            with cluster.connect(name) as admin:
-                assert "upgrade --finish" in str(admin.call("ACL", "SETUSER", "app", *APP))
-        code, said = cluster.run("cluster", "upgrade", "--finish")
-        assert code == 0, said
-        assert cluster.call("eu-1", "ACL", "SETUSER", "app", *APP) == b"OK"
-        assert cluster.accepting("app", "app-secret") == cluster.accepting("apple") != []

@@ -160,9 +160,88 @@ def test_a_pause_of_all_nodes_costs_no_election_but_a_dead_leader_does(algorithm
             run(drivers, 2)
         assert (leader.term, {it.sender for it in sent}) == (term, {leader.id})
         del drivers[leader.id]
-        assert run(drivers, 3 * leader.config.election_ticks)
+        assert run(drivers, 2 * leader.config.election_ticks // 4 + 4, step=4), "busy followers"
 
     network, sent = Network(), []
+    asyncio.run(main())
+
+
+class Group:
+    """Three drivers on a clock that the test moves. Node 1 leads."""
+
+    def __init__(self, algorithm, monkeypatch, config=None):
+        self.now_s, self.network, self.sent, self.drivers = 0, Network(), [], {}
+        monkeypatch.setattr(aio, "elapsed_s", lambda: self.now_s)
+        for id in 1, 2, 3:
+            core = algorithm(id, (1, 2, 3), seed=id, **({"config": config} if config else {}))
+            self.drivers[id] = aio.AsyncDriver(
+                core, MemoryStorage(), self.network, Register(), tick_s=1
+            )
+        self.drivers[1].core.campaign()
+        self.drivers[1].pump()
+
+    async def deliver(self):
+        await asyncio.sleep(0)
+        while self.network:
+            for _ in range(len(self.network)):
+                self.sent.append(message := self.network.popleft())
+                self.drivers[message.to].receive(message)
+            await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize("algorithm", [Raft, MultiPaxos])
+@pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
+@pytest.mark.parametrize("kind", ["propose", "read"])
+def test_concurrent_requests_share_their_messages(algorithm, at, kind, monkeypatch):
+    async def main():
+        group, outcomes = Group(algorithm, monkeypatch), []
+        await group.deliver()
+        group.sent.clear()
+        for number in range(64):
+            arguments = [[b"%d" % number]] if kind == "propose" else []
+            getattr(group.drivers[at], kind)(*arguments, outcomes.append)
+            assert group.network, "a lone request is sent at once"
+        await group.deliver()
+        assert [it.kind for it in outcomes] == ["applied"] * 64
+        assert len(group.sent) <= 12 + 2 * 64 * (at != 1)
+        assert kind == "read" or group.drivers[at].machine.value == b"63"
+
+    asyncio.run(main())
+
+
+def test_requests_that_wait_for_others_end_with_their_driver(monkeypatch):
+    async def main():
+        group, outcomes = Group(Raft, monkeypatch), []
+        await group.deliver()
+        leader = group.drivers[1]
+        leader.propose([b"a"], outcomes.append)
+        leader.propose([b"b"], outcomes.append)
+        leader.read(outcomes.append)
+        leader.close()
+        await group.deliver()
+        assert [it.kind for it in outcomes] == ["unknown", "unknown", "refused"]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("algorithm", "module"), [(Raft, raft), (MultiPaxos, paxos)])
+def test_a_pause_before_the_shared_round_does_not_lengthen_the_lease(
+    algorithm, module, monkeypatch
+):
+    async def main():
+        group, outcomes = Group(algorithm, monkeypatch, module.Config(lease=True)), []
+        await group.deliver()
+        leader = group.drivers[1]
+        leader.propose([b"a"], outcomes.append)
+        leader.propose([b"b"], outcomes.append)
+        group.now_s += leader.core.config.lease_ticks + 1
+        leader.read(outcomes.append)
+        await asyncio.sleep(0)
+        assert not outcomes
+        assert not leader.reads_now()
+        await group.deliver()
+        assert [it.kind for it in outcomes] == ["applied"] * 3
+
     asyncio.run(main())
 
 

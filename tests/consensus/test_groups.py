@@ -99,7 +99,6 @@ class Cluster:
         for group in self.groups:
             disk = self.disks[node, group]
             node_groups.create(group, NODES, log=disk.copy(), hard_state=disk.hard_state)
-            peek(node_groups, group).announces_loss = True
             self.applied[node, group] = []
         self.nodes[node] = node_groups
         return node_groups

@@ -83,7 +83,6 @@ class World:
             core = make(
                 name, [*self.names], log=found.log, hard_state=found.hard_state, seed=boot + group
             )
-            core.announces_loss = True
             transport: Any = SimpleNamespace(send=partial(send_all, group))
             self.drivers[name, group] = Driver(core, self.disks[name, group], transport, None)
             self.quiescers[name].add(group, self.drivers[name, group])
@@ -313,6 +312,17 @@ def test_stalls_and_large_frames_cost_no_leader(family: Any) -> None:
 
 
 @both
+def test_followers_that_stall_all_the_time_notice_a_dead_leader(family: Any) -> None:
+    world = World(family, groups=1)
+    leader = world.leader().core
+    world.cut(leader.id)
+    for _ in range(3):
+        for name in leader.progress:
+            world.quiescers[name].tick(2 * leader.config.election_ticks)
+    assert [world.drivers[name, 0].core.leader for name in leader.progress] == [None, None]
+
+
+@both
 def test_priorities_and_members_change_while_quiesced(family: Any) -> None:
     world = World(family, groups=1)
     transferee, other = world.leader().core.progress
@@ -391,8 +401,8 @@ MUTANTS = {
         "link.groups & ~heartbeat.groups", "0", test_a_leader_goes_while_its_node_sends_heartbeats
     ),
     "a late response counts as fresh": _mutant(
-        "= response.tick, self.now",
-        "= self.now, self.now",
+        "link.proven = response.tick",
+        "link.proven = self.now",
         test_only_fresh_responses_extend_a_lease,
     ),
     "a response from before a restart counts": _mutant(

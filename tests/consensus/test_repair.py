@@ -90,8 +90,8 @@ class Group:
         make = raft.Raft if self.family is raft else paxos.MultiPaxos
         voters = [*self.founders] if name in self.founders else []
         core = make(name, voters, config=self.config, seed=self.starts, **state)
-        if self.announces:
-            core.announces_loss = True
+        if not self.announces:
+            core.announces_loss = False
         transport: Any = SimpleNamespace(send=self.send)
         self.drivers[name] = Driver(core, storage, transport, Machine(), keep_entries=0)
 

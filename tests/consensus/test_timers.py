@@ -133,3 +133,13 @@ def test_the_manual_has_the_bounds_and_the_longest_failover(timers):
         election_ms, _, quorum_ms = added(timers)
         longest_s[reason] = math.ceil((quorum_ms + 3 * election_ms) / 1000)
     assert f"plus {longest_s[BUSY_DISK]} s, or plus {longest_s[STALL]} s with replicated" in page
+
+
+def test_only_the_longest_pause_of_a_silence_is_excused(timers):
+    timers.restart_election(0, 0, False)
+    for pause, excused in (HEARTBEAT, 0), (7, 5), (7, 5), (4, 5), (9, 7):
+        timers.excuse_pause(pause)
+        assert timers.deadline == ELECTION + excused
+    timers.hear_leader(100)
+    timers.excuse_pause(7)
+    assert timers.deadline == 100 + ELECTION + 5

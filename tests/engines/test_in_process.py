@@ -185,18 +185,29 @@ def test_a_file_streams_into_a_file(tmp_path: Path) -> None:
 def test_a_uuid_and_an_enum_count_as_their_text(db: Any) -> None:
     ids = [str(uuid.UUID(int=number * 2**120 + number)) for number in range(20)]
     register(db, "owner", RING)
-    for kind in ("UUID", f"ENUM{tuple(ids)}"):
+    for kind, options in (f"ENUM{tuple(ids)}", {}), ("UUID", {"uuids": "text"}):
+        db.remove_function("owner")
+        register(db, "owner", RING, **options)
         source = f"SELECT unnest({ids})::{kind} AS id"
         assert column(db.sql(source).select("owner(id)")) == owners(ids)
-        assert column(with_owner(db, source, "id", RING).select("owner")) == owners(ids)
+        assert column(with_owner(db, source, "id", RING, **options).select("owner")) == owners(ids)
+
+
+def test_a_uuid_is_refused_until_its_form_is_given(db: Any) -> None:
+    register(db, "owner", RING)
+    with pytest.raises(duckdb.Error, match='has UUIDs; pass uuids="text"'):
+        db.sql("SELECT owner(uuid())").fetchall()
+    with pytest.raises(errors.KeyTypeError, match='has UUIDs; pass uuids="text"'):
+        with_owner(db, "SELECT uuid() id", "id", RING)
+    assert db.cursor().sql("SELECT owner('a')").fetchall() == [(RING["a"],)]
 
 
 def test_the_bytes_of_a_uuid_are_never_the_key(db: Any) -> None:
     db.execute("SET arrow_lossless_conversion = true; CREATE TABLE u AS SELECT uuid() id FROM t")
-    register(db, "owner", RING)
+    register(db, "owner", RING, uuids="text")
     with pytest.raises(duckdb.Error, match=r"the argument of owner\(\) is extension<arrow\.uuid>"):
         db.sql("SELECT owner(id) FROM u").fetchall()
-    rows = with_owner(db, "u", "id", RING).fetchall()
+    rows = with_owner(db, "u", "id", RING, uuids="text").fetchall()
     assert [name for _, name in rows] == owners(str(key) for key, _ in rows)
 
 
@@ -391,7 +402,9 @@ def test_the_table_of_key_types(row: dict[str, str], database: Any, tmp_path: Pa
         *(("Polars", in_polars), ("DuckDB", in_relation), ("DuckDB", in_function)),
         ("assign", in_assign),
     ):
-        cases.check_key_type(row, engine, tmp_path, run, "keys are integers|no defined key bytes")
+        cases.check_key_type(
+            row, engine, tmp_path, run, "keys are integers|no defined key bytes|UUIDs"
+        )
 
 
 @pytest.mark.ci("with_owner")

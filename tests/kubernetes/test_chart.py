@@ -112,7 +112,7 @@ def test_the_chart_has_the_version_of_the_package() -> None:
 
 
 def test_the_manifest_keeps_what_kubernetes_cannot_change(tmp_path: Path) -> None:
-    releases.check_out(releases.NINTH, tmp_path, "deploy/kubernetes.yaml")
+    releases.check_out(releases.LAST, tmp_path, "deploy/kubernetes.yaml")
     old = deploy.by_name((tmp_path / "deploy/kubernetes.yaml").read_text("utf-8"))
     new = deploy.manifests()
     for manifests in (old, new):
@@ -185,15 +185,18 @@ def installed(size: int, existing: dict[str, Any] | None, folder: Path) -> dict[
     return deploy.by_name(text)["StatefulSet/no"]
 
 
-def test_a_large_installation_has_a_shard_for_each_pod_and_scaling_restarts_no_pod(
-    tmp_path: Path,
+def test_a_large_installation_must_name_its_shards_and_scaling_restarts_no_pod(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    for size, shards in (3, None), (5, "5"):
-        first = installed(size, None, tmp_path)
-        pod = first["spec"]["template"]
-        variables = {it["name"]: it.get("value") for it in pod["spec"]["containers"][0]["env"]}
-        assert variables.get("RINGLEADER_SHARDS") == shards
-        assert installed(7, first, tmp_path)["spec"]["template"] == pod
+    with pytest.raises(subprocess.CalledProcessError):
+        installed(5, None, tmp_path)
+    assert "env.RINGLEADER_SHARDS is missing" in capfd.readouterr().err
+    first = installed(3, None, tmp_path)
+    assert "RINGLEADER_SHARDS" not in str(pod := first["spec"]["template"])
+    assert installed(7, first, tmp_path)["spec"]["template"] == pod
+    first["metadata"]["annotations"] = {"ringleader/shards": "5"}  # as the last release chose
+    variables = installed(7, first, tmp_path)["spec"]["template"]["spec"]["containers"][0]["env"]
+    assert {"name": "RINGLEADER_SHARDS", "value": "5"} in variables
     assert "RINGLEADER_SHARDS" not in template({"size": 5}).stdout
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import math
+import random
 import socket
 import ssl
 import struct
@@ -12,15 +14,15 @@ from collections import Counter
 from concurrent.futures import Future
 from contextlib import nullcontext
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 
 from ringleader import errors
-from ringleader.locks import _dialer, _probes, aio, jute, options
-from ringleader.locks._dialer import Dialer
-from ringleader.locks._names import Names, Server
-from ringleader.locks._probes import Answer
+from ringleader._internal.threads import start_thread
+from ringleader.locks import aio, jute, options
+from ringleader.locks._dialer import Dialer, Process
+from ringleader.locks._names import Names, Server, resolve
+from ringleader.locks._probes import Answer, Clock
 from ringleader.locks.jute import Op, Xid
 from ringleader.locks.protocol.calls import NO_WATCH, Call
 from ringleader.locks.protocol.session import Session
@@ -31,6 +33,7 @@ TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 with_and_without_tls = pytest.mark.parametrize("tls", [None, TLS], ids=["plain", "tls"])
 EU, US, AP = (1, 2, 3), (4, 5, 6), (7, 8, 9)
 ROUND_TRIPS_S = dict.fromkeys(EU, 0.001) | dict.fromkeys(US, 0.08) | dict.fromkeys(AP, 0.18)
+_seeds = itertools.count()
 
 
 class Network:
@@ -43,16 +46,14 @@ class Network:
 
     mutex = nullcontext()
 
-    def __init__(self, monkeypatch, states=(), tls=None):
+    def __init__(self, states=(), tls=None):
         self.now_s, self.states, self.events = 1000.0, dict(states), []
         self.port, self.probed, self.dialed = None, [], []
         self.handshakes, self.queue_s = [], 0
-        for module in (_dialer, _probes):
-            monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now_s))
-        monkeypatch.setattr(_dialer, "_progress", {})
+        self.process = Process(Clock(lambda: self.now_s), random.Random(next(_seeds)))
         hosts = [f"127.0.0.1:{port}" for port in ROUND_TRIPS_S]
         self.session = Session(options.checked(hosts, 10, 45, None, tls), self, lambda: self.now_s)
-        self.dialer = Dialer(self.session, self)
+        self.dialer = Dialer(self.session, self, self.process)
 
     def run(self, seconds, until=bool):
         """Returns the time that has passed."""
@@ -121,30 +122,30 @@ class Network:
     def abort(self):
         self.port = None
 
-    def wake(self):
-        pass
+    def look_up(self, host):
+        raise AssertionError("all hosts are addresses")
 
 
-def test_sessions_spread_over_the_nearest_servers(monkeypatch):
+def test_sessions_spread_over_the_nearest_servers():
     chosen = Counter()
     for _ in range(90):
-        network = Network(monkeypatch)
+        network = Network()
         assert network.attached() < 0.03
         chosen[network.port] += 1
     assert sorted(chosen) == [*EU]
 
 
 @pytest.mark.parametrize("state", ["dead", "silent", "read-only"])
-def test_servers_that_do_not_serve_delay_nothing(monkeypatch, state):
-    network = Network(monkeypatch, dict.fromkeys([*EU, *AP, 4, 5], state))
+def test_servers_that_do_not_serve_delay_nothing(state):
+    network = Network(dict.fromkeys([*EU, *AP, 4, 5], state))
     assert network.attached() < 0.5
     assert network.dialed == [6]
 
 
 @with_and_without_tls
 @pytest.mark.parametrize("state", ["silent", "frozen"])
-def test_a_session_stays_safe_when_its_datacenter_falls_silent(monkeypatch, state, tls):
-    network = Network(monkeypatch, tls=tls)
+def test_a_session_stays_safe_when_its_datacenter_falls_silent(state, tls):
+    network = Network(tls=tls)
     network.run(5)
     network.fail(state, *EU)
     assert network.run(30, lambda: network.session.state != "safe") >= 30
@@ -152,8 +153,8 @@ def test_a_session_stays_safe_when_its_datacenter_falls_silent(monkeypatch, stat
 
 
 @pytest.mark.parametrize("closes", [False, True])
-def test_a_session_does_not_go_back_to_the_server_that_left_it_without_a_reply(monkeypatch, closes):
-    network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"))
+def test_a_session_does_not_go_back_to_the_server_that_left_it_without_a_reply(closes):
+    network = Network(dict.fromkeys([2, 3], "dead"))
     network.run(5)
     network.fail("cut off", 1)
     if closes:  # a node does that if its leader confirms no ping
@@ -164,8 +165,8 @@ def test_a_session_does_not_go_back_to_the_server_that_left_it_without_a_reply(m
 
 
 @pytest.mark.parametrize("pings_first", [False, True])
-def test_a_pause_of_the_client_does_not_count_against_its_server(monkeypatch, pings_first):
-    network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"))
+def test_a_pause_of_the_client_does_not_count_against_its_server(pings_first):
+    network = Network(dict.fromkeys([2, 3], "dead"))
     network.run(6)
     network.now_s += 2
     if pings_first:
@@ -177,17 +178,17 @@ def test_a_pause_of_the_client_does_not_count_against_its_server(monkeypatch, pi
 
 
 @pytest.mark.parametrize("state", ["refuses", "cut off"])
-def test_a_session_returns_to_servers_that_once_did_not_accept_it(monkeypatch, state):
-    network = Network(monkeypatch, dict.fromkeys(EU, state))
+def test_a_session_returns_to_servers_that_once_did_not_accept_it(state):
+    network = Network(dict.fromkeys(EU, state))
     network.attached()
     assert network.port in US
     network.states.clear()
     assert network.run(600, lambda: network.port in EU) < 121
 
 
-def after_failed_returns(monkeypatch, state):
+def after_failed_returns(state):
     """The session has stayed safe in AP for half an hour, while all nearer servers were so."""
-    network = Network(monkeypatch, dict.fromkeys([*EU, *US], "dead"))
+    network = Network(dict.fromkeys([*EU, *US], "dead"))
     network.attached()
     network.fail(state, *EU, *US)
     assert network.run(1800, lambda: network.session.state != "safe") >= 1800
@@ -196,22 +197,22 @@ def after_failed_returns(monkeypatch, state):
 
 
 @pytest.mark.parametrize("state", ["refuses", "cut off"])
-def test_failed_returns_end_at_the_old_server_and_become_rare(monkeypatch, state):
-    network = after_failed_returns(monkeypatch, state)
+def test_failed_returns_end_at_the_old_server_and_become_rare(state):
+    network = after_failed_returns(state)
     assert {*network.dialed} - {*EU} == {network.port}
     assert 3 <= network.dialed.count(network.port) - 1 <= 5
 
 
-def test_a_return_resets_the_wait_for_the_next(monkeypatch):
-    network = after_failed_returns(monkeypatch, "cut off")
+def test_a_return_resets_the_wait_for_the_next():
+    network = after_failed_returns("cut off")
     network.states = dict.fromkeys(EU, "dead")
     assert network.run(3600, lambda: network.port in US) < 961
     network.states.clear()
     assert network.run(3600, lambda: network.port in EU) < 122
 
 
-def test_a_reconnect_to_a_near_server_resets_the_wait_for_a_return(monkeypatch):
-    network = after_failed_returns(monkeypatch, "cut off")
+def test_a_reconnect_to_a_near_server_resets_the_wait_for_a_return():
+    network = after_failed_returns("cut off")
     network.states.clear()
     for dead in (AP, EU):
         network.fail("dead", *dead)
@@ -221,17 +222,17 @@ def test_a_reconnect_to_a_near_server_resets_the_wait_for_a_return(monkeypatch):
     assert network.run(3600, lambda: network.port in EU) < 121
 
 
-def test_a_return_goes_on_to_the_neighbours_of_a_server_that_refuses(monkeypatch):
+def test_a_return_goes_on_to_the_neighbours_of_a_server_that_refuses():
     for _ in range(10):
-        network = Network(monkeypatch, dict.fromkeys(EU, "dead"))
+        network = Network(dict.fromkeys(EU, "dead"))
         network.attached()
         network.states = dict.fromkeys([1, 2], "refuses")
         network.run(121)
         assert network.port == 3
 
 
-def test_the_death_of_a_node_costs_one_connection(monkeypatch):
-    network = Network(monkeypatch)
+def test_the_death_of_a_node_costs_one_connection():
+    network = Network()
     network.run(5)
     network.probed.clear()
     network.fail("dead", network.port)
@@ -239,8 +240,8 @@ def test_the_death_of_a_node_costs_one_connection(monkeypatch):
     assert (network.port in EU, len(network.dialed), network.probed) == (True, 2, [])
 
 
-def test_a_silent_neighbour_of_a_dead_node_costs_one_wait(monkeypatch):
-    network = Network(monkeypatch)
+def test_a_silent_neighbour_of_a_dead_node_costs_one_wait():
+    network = Network()
     network.run(5)
     network.fail("silent", *EU)
     network.fail("dead", network.port)
@@ -249,8 +250,8 @@ def test_a_silent_neighbour_of_a_dead_node_costs_one_wait(monkeypatch):
 
 
 @pytest.mark.parametrize("queue_s", [0, 2, 2.9])
-def test_the_death_of_the_only_near_node_costs_one_handshake(monkeypatch, queue_s):
-    network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"), TLS)
+def test_the_death_of_the_only_near_node_costs_one_handshake(queue_s):
+    network = Network(dict.fromkeys([2, 3], "dead"), TLS)
     network.run(5)
     network.handshakes, network.queue_s = [], queue_s
     network.fail("dead", 1)
@@ -259,10 +260,10 @@ def test_the_death_of_the_only_near_node_costs_one_handshake(monkeypatch, queue_
 
 
 @pytest.mark.parametrize(("tls", "expected"), [(None, US), (TLS, US + AP)], ids=["plain", "tls"])
-def test_where_the_sessions_of_the_only_near_node_go(monkeypatch, tls, expected):
+def test_where_the_sessions_of_the_only_near_node_go(tls, expected):
     chosen = set()
     for _ in range(120):
-        network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"), tls)
+        network = Network(dict.fromkeys([2, 3], "dead"), tls)
         network.run(2)
         network.fail("dead", 1)
         network.attached()
@@ -271,8 +272,8 @@ def test_where_the_sessions_of_the_only_near_node_go(monkeypatch, tls, expected)
 
 
 @pytest.mark.parametrize("state", ["silent", "frozen"])
-def test_the_silence_of_the_only_near_node_costs_one_handshake(monkeypatch, state):
-    network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"), TLS)
+def test_the_silence_of_the_only_near_node_costs_one_handshake(state):
+    network = Network(dict.fromkeys([2, 3], "dead"), TLS)
     network.run(5)
     network.handshakes.clear()
     network.fail(state, 1)
@@ -280,8 +281,8 @@ def test_the_silence_of_the_only_near_node_costs_one_handshake(monkeypatch, stat
     assert network.handshakes == [network.port]
 
 
-def test_a_late_handshake_is_not_given_up_while_the_others_are_as_late(monkeypatch):
-    network = Network(monkeypatch, tls=TLS)
+def test_a_late_handshake_is_not_given_up_while_the_others_are_as_late():
+    network = Network(tls=TLS)
     network.run(5)
     network.dialed, network.probed, network.queue_s = [], [], 8
     network.fail("dead", network.port)
@@ -291,21 +292,22 @@ def test_a_late_handshake_is_not_given_up_while_the_others_are_as_late(monkeypat
 
 
 @pytest.mark.parametrize(("is_ahead", "count"), [(True, 1), (False, 9)])
-def test_no_handshake_is_late_while_those_ahead_of_it_are_answered(monkeypatch, is_ahead, count):
-    network = Network(monkeypatch, tls=TLS)
+def test_no_handshake_is_late_while_those_ahead_of_it_are_answered(is_ahead, count):
+    network = Network(tls=TLS)
     network.run(5)
     network.dialed, network.queue_s, died_s = [], 8, network.now_s
     network.fail("dead", network.port)
     for _ in range(8):
         network.run(1)
         host = ("127.0.0.1", network.dialed[0])
-        _dialer._progress[Server(host, host)] = died_s if is_ahead else network.now_s, network.now_s
+        began_s = died_s if is_ahead else network.now_s
+        network.process.progress[Server(host, host)] = began_s, network.now_s
     network.attached()
     assert (network.port, len(network.dialed)) == (network.dialed[0], count)
 
 
-def test_handshakes_that_a_silence_has_swallowed_are_repeated_in_time(monkeypatch):
-    network = Network(monkeypatch, tls=TLS)
+def test_handshakes_that_a_silence_has_swallowed_are_repeated_in_time():
+    network = Network(tls=TLS)
     network.run(5.1)
     network.fail("silent", *ROUND_TRIPS_S)
     network.run(7)
@@ -313,8 +315,8 @@ def test_handshakes_that_a_silence_has_swallowed_are_repeated_in_time(monkeypatc
     assert network.attached() < 2.5
 
 
-def test_a_server_gets_no_second_probe_while_it_owes_an_answer(monkeypatch):
-    network = Network(monkeypatch, {1: "dead"}, TLS)
+def test_a_server_gets_no_second_probe_while_it_owes_an_answer():
+    network = Network({1: "dead"}, TLS)
     network.queue_s = 4
     network.run(3.9)
     assert [network.probed.count(port) for port in (2, 3)] == [1, 1]
@@ -325,8 +327,8 @@ def test_a_server_gets_no_second_probe_while_it_owes_an_answer(monkeypatch):
 @with_and_without_tls
 @pytest.mark.parametrize("state", ["silent", "frozen"])
 @pytest.mark.parametrize("after_s", [5, 5.8, 6.6])
-def test_many_silent_servers_after_a_death_cost_no_lock(monkeypatch, after_s, state, tls):
-    network = Network(monkeypatch, tls=tls)
+def test_many_silent_servers_after_a_death_cost_no_lock(after_s, state, tls):
+    network = Network(tls=tls)
     network.run(after_s)
     network.fail(state, *EU, *US, 7, 8)
     network.fail("dead", network.port)
@@ -334,8 +336,8 @@ def test_many_silent_servers_after_a_death_cost_no_lock(monkeypatch, after_s, st
     assert network.port == 9
 
 
-def test_retries_with_tls_become_rare_while_no_server_serves(monkeypatch):
-    network = Network(monkeypatch, tls=TLS)
+def test_retries_with_tls_become_rare_while_no_server_serves():
+    network = Network(tls=TLS)
     network.run(5)
     network.probed.clear()
     network.fail("read-only", *ROUND_TRIPS_S)
@@ -348,8 +350,8 @@ def test_retries_with_tls_become_rare_while_no_server_serves(monkeypatch):
     assert network.attached() < 4
 
 
-def test_retries_are_rare_from_the_start_if_handshakes_wait_for_their_turn(monkeypatch):
-    network = Network(monkeypatch, dict.fromkeys([2, 3, 5, 6, 8, 9], "dead"), TLS)
+def test_retries_are_rare_from_the_start_if_handshakes_wait_for_their_turn():
+    network = Network(dict.fromkeys([2, 3, 5, 6, 8, 9], "dead"), TLS)
     network.run(5)
     network.handshakes, network.queue_s = [], 1.5
     network.fail("read-only", 4, 7)
@@ -358,42 +360,42 @@ def test_retries_are_rare_from_the_start_if_handshakes_wait_for_their_turn(monke
     assert len(network.handshakes) <= 2
 
 
-def test_a_server_that_drops_each_session_at_once_is_not_flooded(monkeypatch):
-    network = Network(monkeypatch, dict.fromkeys([2, 3], "dead"))
+def test_a_server_that_drops_each_session_at_once_is_not_flooded():
+    network = Network(dict.fromkeys([2, 3], "dead"))
     while network.now_s < 1030:
         network.attached()
         network.session.connection_lost("the connection was closed")
     assert len(network.dialed) < 100
 
 
-def test_near_servers_that_refuse_the_session_do_not_keep_it_from_others(monkeypatch):
-    network = Network(monkeypatch, dict.fromkeys(EU, "refuses"))
+def test_near_servers_that_refuse_the_session_do_not_keep_it_from_others():
+    network = Network(dict.fromkeys(EU, "refuses"))
     assert network.attached() < 1
     assert network.port in US
 
 
-def test_the_only_server_that_answers_is_tried_again(monkeypatch):
-    network = Network(monkeypatch, dict.fromkeys(ROUND_TRIPS_S, "dead") | {1: "refuses"})
+def test_the_only_server_that_answers_is_tried_again():
+    network = Network(dict.fromkeys(ROUND_TRIPS_S, "dead") | {1: "refuses"})
     network.run(3)
     assert "127.0.0.1:1: closed" in network.session.trouble
     del network.states[1]
     assert network.attached() < 1
 
 
-def test_a_near_session_never_probes_again(monkeypatch):
-    network = Network(monkeypatch)
+def test_a_near_session_never_probes_again():
+    network = Network()
     network.run(600)
     assert (len(network.probed), len(network.dialed)) == (9, 1)
 
 
-def test_a_distant_session_stays_where_it_is_if_no_server_is_nearer(monkeypatch):
-    network = Network(monkeypatch, dict.fromkeys(EU, "dead"))
+def test_a_distant_session_stays_where_it_is_if_no_server_is_nearer():
+    network = Network(dict.fromkeys(EU, "dead"))
     network.run(600)
     assert (len(network.probed) > 9, len(network.dialed)) == (True, 1)
 
 
-def test_a_session_returns_while_it_has_no_request_in_flight(monkeypatch):
-    network = Network(monkeypatch, dict.fromkeys(EU, "dead"))
+def test_a_session_returns_while_it_has_no_request_in_flight():
+    network = Network(dict.fromkeys(EU, "dead"))
     network.attached()
     network.states.clear()
     network.session.send(call := Call(Op.EXISTS, b"/a", NO_WATCH))
@@ -407,9 +409,10 @@ def test_a_session_returns_while_it_has_no_request_in_flight(monkeypatch):
 
 def test_a_name_has_all_its_addresses_and_outlasts_a_failure_of_dns(monkeypatch):
     answers, is_up = ["192.0.2.1", "192.0.2.2", "192.0.2.3"], threading.Event()
-    names, hosts = Names(lambda: None), [("cell.test", 2181)]
+    names = Names(lambda host: start_thread(partial(resolve, host), "lookup"))
+    hosts = [("cell.test", 2181)]
 
-    def resolve(name, port, **hints):
+    def answer(name, port, **hints):
         is_up.wait()
         if not answers:
             raise socket.gaierror("no such name")
@@ -422,7 +425,7 @@ def test_a_name_has_all_its_addresses_and_outlasts_a_failure_of_dns(monkeypatch)
             lookup.exception()
         return [server.address[0] for server in names.servers(hosts)]
 
-    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    monkeypatch.setattr(socket, "getaddrinfo", answer)
     assert addresses() == []
     assert "no reply" in names.failure(hosts[0])
     is_up.set()

@@ -129,6 +129,27 @@ def world():
 # --- releases -----------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize(("silence_s", "is_lost"), [(0, False), (4.5, False), (7, True)])
+def test_the_end_of_a_block_raises_only_if_the_lock_was_lost(world, silence_s, is_lost):
+    claim = world.lock(session := world.connect())
+    session.transport.is_silent = True
+    world.wait(silence_s)
+    assert (session.state == "safe") == (not silence_s)
+    session.transport.is_silent = False
+    with pytest.raises(errors.LockLost) if is_lost else nullcontext():
+        world.run(claim.finish())
+
+
+def test_a_release_that_is_sent_twice_is_no_loss(world):
+    claim = world.lock(session := world.connect())
+    next(steps := claim.finish())
+    session.transport.client.feed(session.transport.unsent)
+    assert world.names() == []
+    session.connection_lost("the reply is lost")
+    world.run(steps)
+    assert world.run(claim.finish()) is True
+
+
 def test_the_lock_is_free_when_release_returns(world):
     claim = world.lock(world.connect())
     assert world.run(claim.release()) is True

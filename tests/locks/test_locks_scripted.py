@@ -14,8 +14,9 @@ import pytest
 from cluster.processes import wait_until
 
 from ringleader import errors, locks
+from ringleader._internal import clock
 from ringleader.cli.locks.options import Connector
-from ringleader.locks import _dialer, jute, options, wire
+from ringleader.locks import _dialer, jute, options
 from ringleader.locks.jute import INT, Op, Reader, Xid
 from ringleader.locks.protocol import session, watch
 
@@ -78,8 +79,8 @@ class Server:
 @pytest.fixture
 def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     with closing(Server()) as made:
-        monkeypatch.setattr(wire, "now", lambda: made.now_s)
-        monkeypatch.setattr(wire, "SLEEP_S_MAX", 0.02)
+        monkeypatch.setattr(clock, "elapsed_s", lambda: made.now_s)
+        monkeypatch.setattr(clock, "SLEEP_S_MAX", 0.02)
         yield made
 
 

@@ -390,3 +390,18 @@ def test_products_of_128_bits(bounded: ModuleType) -> None:
     tight._bind(None, on, on, ("n000", "n001"), 2, [], [big // 2 + 1] * 2, big, 0, [big, big])
     got = [tight.acquire(i) for i in range(100)]
     assert sorted(got) == ["n000"] * 50 + ["n001"] * 50
+
+
+@pytest.mark.parametrize("copies", [1, 100])
+def test_a_surplus_whose_ranks_are_all_low(copies: int) -> None:
+    """The kernel looks for the surplus among the highest ranks first, sorted by their top bits."""
+    hashes = np.random.default_rng(5).integers(0, 2**64, 40_000, np.uint64)
+    order = reference.surplus(hashes, np.zeros(len(hashes), np.uint32), np.zeros(1, np.uint64))
+    hashes = np.tile(hashes[order[: 2000 // copies].astype(np.intp)], copies)
+    owners = (np.arange(len(hashes)) % 3).astype(np.uint32)
+    found = [
+        it.surplus(hashes, owners, np.array([600, 700, 100], np.uint64))
+        for it in (native, reference)
+    ]
+    assert found[0].tolist() == found[1].tolist()
+    assert len(found[0]) == 67 + 566

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import ctypes
 import pickle
+import subprocess
+import sys
+import tracemalloc
 from collections.abc import Callable
 from itertools import accumulate
 from types import ModuleType
@@ -47,7 +50,8 @@ FORMS: dict[str, tuple[Any, list[bytes]]] = {
     "numbers": (RECORDS["amount"], [it[4:] for it in WHOLE]),
     "times": (RECORDS["amount"].view("<M8[s]"), [it[4:] for it in WHOLE]),
     "big-endian": (np.array([1, 2], ">u2"), [b"\0\1", b"\0\2"]),
-    "strings": (np.array([b"a", b"bcd"]), [b"a", b"bcd"]),
+    "strings as a list": (np.array([b"a", b"bcd"]).tolist(), [b"a", b"bcd"]),
+    "strings as bytes": (np.array([b"a", b"bcd"]).view("V3"), [b"a\0\0", b"bcd"]),
     "bytes as objects": (np.array([b"a\0", b"bcd"], object), [b"a\0", b"bcd"]),
     "empty rows": (ROWS[:, :0], [b""] * 5),
     "ragged": (Ragged(b"abcdef", [0, 1, 1, 6]), [b"a", b"", b"bcdef"]),
@@ -62,7 +66,7 @@ FORMS: dict[str, tuple[Any, list[bytes]]] = {
 REFUSED: dict[str, tuple[Any, str]] = {
     "objects": (np.array([b"a", 1], object), "position 1 is int"),
     "rows of objects": (np.array([[b"a", b"b"]], object), "objects"),
-    "masked strings": (np.ma.masked_array([b"a", b"b"], [False, True]), "position 1"),
+    "strings": (np.array([b"a\0", b"bcd"]), r'view\("V3"\).*tolist'),
     "a field of objects": (np.zeros(2, [("a", "u1"), ("b", object)]), "objects"),
     "objects as a payload": ([b"a", np.array([1], object)], "position 1 .* objects"),
     "a record with an object": (list(np.zeros(1, [("b", object)])), "objects"),
@@ -240,6 +244,41 @@ def test_rows_and_records_come_back(kernel: ModuleType, view: str) -> None:
     if kernel is native:
         assert np.shares_memory(seen.rows(RECORD), seen.payload)
         assert np.shares_memory(seen.ragged().data, seen.payload)
+
+
+@pytest.mark.ci
+def test_a_ragged_may_be_the_first_array_that_the_kernel_meets() -> None:
+    program = "from ringleader.consensus import Log, Ragged; Log().append(1, Ragged(b'a', [0, 1]))"
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
+def test_rows_need_no_memory_for_each_entry() -> None:
+    log = native.Log()
+    log.append(1, [b"members"], control=True)
+    for term in 1, 2:
+        log.append(term, [b""], control=True)
+        log.append(term, np.full((50_000, 4), term, np.uint8))
+    tracemalloc.start()
+    try:
+        rows = log.rows()
+        assert tracemalloc.get_traced_memory()[1] < 10_000
+    finally:
+        tracemalloc.stop()
+    assert np.array_equal(rows, np.repeat([[1] * 4, [2] * 4], 50_000, axis=0))
+
+
+def test_a_log_that_shrinks_keeps_its_entries_and_views(kernel: ModuleType) -> None:
+    log = kernel.Log()
+    log.shrink()
+    log.append(1, ROWS)
+    rows = log.rows()
+    for index in 1, len(ROWS):
+        log.compact(index)
+        log.shrink()
+        assert list(log) == list(enumerate(WHOLE, 1))[index:]
+    assert log.append(2, ROWS) == len(ROWS) + 1
+    assert np.array_equal(log.rows(), ROWS)
+    assert np.array_equal(rows, ROWS)
 
 
 def test_rows_refuses(kernel: ModuleType) -> None:

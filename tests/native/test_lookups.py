@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import gc
 import inspect
+import itertools
 import pickle
 import sys
-import warnings
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -14,9 +14,17 @@ from typing import Any
 import numpy as np
 import pytest
 
-from ringleader import HashRing, Snapshot, errors, kernels, limits, open_mapped, save_mapped
+from ringleader import (
+    HashRing,
+    Replicas,
+    Snapshot,
+    errors,
+    kernels,
+    limits,
+    open_mapped,
+    save_mapped,
+)
 from ringleader.placement import (
-    IntKeyWarning,
     JumpHash,
     KetamaRing,
     Maglev,
@@ -101,6 +109,27 @@ def test_results_and_errors_are_those_of_the_general_path(make: Callable[[], Any
             direct = getattr(Located, name)
             wanted = outcome(direct.__wrapped__, locator, keys, **options)
             assert outcome(direct, locator, keys, **options) == wanted, (name, options, keys)
+
+
+@pytest.mark.parametrize("make", LOCATORS.values(), ids=LOCATORS)
+def test_replicas_and_their_groups_are_those_of_the_general_path(make: Callable[[], Any]) -> None:
+    locator = make()
+    wanted: list[Any] = [1, 3, 0, 20, 3.0, True, np.int8(2)]
+    options: list[dict[str, Any]] = [{}, {"allow_fewer": 1}]
+    if len(locator) < 1000:
+        wanted += [Replicas(2), Replicas(20), Replicas({"": 2, "eu": 1})]
+        options += [{"allow_fewer": True}, {"exclude": frozenset(NAMES[:2]), "allow_fewer": True}]
+    some = columns()
+    some = [some[0], some[2], list(range(70)), some[7], some[9], some[13], ["a", None], np.ones(2)]
+    for keys, n, given in itertools.product(some, wanted, options):
+        for name, more in (
+            ("lookup_replicas", {}),
+            ("group_keys", {}),
+            ("group_keys", {"rows": True}),
+        ):
+            direct = getattr(Located, name)
+            general = outcome(direct.__wrapped__, locator, keys, n, **given, **more)
+            assert outcome(direct, locator, keys, n, **given, **more) == general, (name, n, given)
 
 
 COLLECTIONS: list[Callable[[list[Any]], Any]] = [
@@ -226,23 +255,24 @@ def test_the_methods_look_like_methods_in_python() -> None:
     ring = HashRing(NAMES)
     assert list(inspect.signature(ring.group_keys).parameters) == [
         "keys",
+        "n",
         "rows",
         "threads",
         "nulls",
         "exclude",
+        "allow_fewer",
     ]
-    assert "each node one batch" in str(ring.group_keys.__doc__)
+    assert "each node gets one batch" in str(ring.group_keys.__doc__)
     assert pickle.loads(pickle.dumps(ring.lookup_names))(keys=["a"]).tolist() == [ring["a"]]
 
 
 def test_the_warning_about_int_keys_names_the_caller() -> None:
     for name, options in CALLS:
         call = getattr(KetamaRing(NAMES), name)
-        with warnings.catch_warnings(record=True) as seen:
-            warnings.simplefilter("always")
-            for keys in (["a"], ["a", 1], [2]):
+        call(["a"], **options)
+        for keys in (["a", 1], [2]):
+            with pytest.raises(errors.KeyTypeError, match="int_keys"):
                 call(keys, **options)
-        assert [(each.category, each.filename) for each in seen] == [(IntKeyWarning, __file__)]
 
 
 def test_batches_outlive_the_keys_and_leave_no_reference() -> None:

@@ -289,6 +289,7 @@ class Rings(RuleBasedStateMachine):
         sample = KEYS[::29]
         assert owners(native, one, sample) == owners(reference, two, sample)
         assert [self.native[key] for key in sample] == [self.reference[key] for key in sample]
+        one.needs_spread = two.needs_spread = False
         for wanted in {1, min(3, two.live_count), two.live_count}:
             assert [self.native.get_nodes(key, wanted) for key in sample] == [
                 self.reference.get_nodes(key, wanted) for key in sample

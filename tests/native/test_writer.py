@@ -83,6 +83,21 @@ def test_a_second_write_follows_only_a_job_that_succeeded(kernel: ModuleType, fi
     writer.close()
 
 
+@pytest.mark.parametrize("count", [0, 1, 4095, 4096, 4097, 2**20, 2**20 + 5])
+@pytest.mark.parametrize("is_direct", [False, True])
+def test_a_job_on_the_callers_thread(kernel: ModuleType, file: int, count, is_direct) -> None:
+    writer, data = kernel.Writer(), os.urandom(count)
+    flush = kernel.DATA | kernel.DIRECT * is_direct
+    assert writer.run(file, 4096, [data[:3], b"", data[3:]], flush, (file, b"mark"))[0] == 0
+    written = data + bytes(-count % 4096 * is_direct)
+    assert contents(file) == b"mark" + (bytes(4092) + written if count else b"")
+    assert writer.run(-1, 0, [b"x"], flush, (file, b"MARK"))[0] == errno.EBADF
+    assert (contents(file)[:4], writer.pending, writer.poll()) == (b"mark", 0, [])
+    writer.close()
+    with pytest.raises(MisuseError, match="closed"):
+        writer.run(file, 0, [b"x"])
+
+
 def test_lanes_do_not_wait_for_each_other(kernel: ModuleType, file: int) -> None:
     out, into = os.pipe()
     writer = kernel.Writer(2)
@@ -317,6 +332,8 @@ def test_a_forked_process_has_no_worker(kernel: ModuleType, file: int) -> None:
     if child == 0:  # pragma: no cover: in the child
         code = 1
         try:
+            with contextlib.suppress(MisuseError):
+                writer.run(file, 0, [b"y"])
             writer.submit(2, file, 0, [b"y"])
         except MisuseError:
             writer.close()

@@ -190,7 +190,7 @@ def test_a_backup_is_late_until_its_command_succeeds_also_after_a_restart(
         async def follow() -> Any:
             (service := ScheduledBackups()).attach(runtime := Mock(config=config, host=host))
             runtime.name, service._is_ready = "a", lambda: False
-            service._founding_id = lambda: ID
+            service._founding_id, service._confined = lambda: ID, lambda dcs: []
             await service.start()
             while not holds(status := service.status()["backups"]):
                 await asyncio.sleep(0.001)

@@ -18,22 +18,19 @@ from typing import Any
 
 import pytest
 
-from ringleader.consensus.driver import Outcome
-from ringleader.consensus.membership import Membership
 from ringleader.consensus.ready import HardState, Ready
 from ringleader.errors import IdentityError, LogDamagedError, SettingError, StorageError
 from ringleader.node.node import Node, replicated_services
-from ringleader.runtime.base.replies import pack
+from ringleader.runtime import refetch_check
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import checksummed, identity
 from ringleader.runtime.datadir.about import About
+from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.datadir.refetch import Refetch
-from ringleader.runtime.groups import rejoin
-from ringleader.runtime.groups.rejoin import DONE, JOIN, LEAVE, WAIT
 from ringleader.runtime.lifecycle.refetch_wait import RefetchWaiter
 from ringleader.runtime.membership.map import bootstrap
-from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.routing.claims import encode_claims
 from ringleader.storage import layout
 from ringleader.storage.directory import Directory, failure
@@ -79,7 +76,8 @@ class Boot:
         self.nodes = nodes
         #: Of each shard that it votes in at once: its voters, and its term.
         self.shards: dict[int, tuple[set[str], int]] = {}
-        self.asks: list[tuple[int, bytes]] = []
+        #: The shards that it must fetch.
+        self.lost: list[int] = []
         self.waiting: str | None = None
 
     def run(self, then: Callable[[Node], None] = lambda _: None) -> Boot:
@@ -95,8 +93,7 @@ class Boot:
                 for shard in node.shards:
                     voters = {str(name) for name in shard.core.membership.voters}
                     self.shards[shard.number] = (voters, shard.core.term)
-                rejoins = node.agent_host._rejoins
-                self.asks = [(it._number, JOIN if it._replica else LEAVE) for it in rejoins]
+                self.lost = sorted(node.admission.refetch.shards - {MAP_GROUP})
                 self.waiting = node.waiting
                 then(node)
             finally:
@@ -126,8 +123,14 @@ def promise(node: Node) -> None:
 @pytest.fixture
 def used(tmp_path: Path) -> Path:
     """A directory of a node that has promised something."""
-    directory = tmp_path / "n1"
-    Boot(directory).run(promise)
+    return promised(tmp_path / "n1")
+
+
+def promised(directory: Path, nodes: int = 3) -> Path:
+    """Let a directory of the first level promise something. Its replicas need no map to start."""
+    config(nodes).check_identity(directory, "n1")
+    identity.update(directory, {"made_at": None, identity.STATE: None})
+    Boot(directory, nodes=nodes).run(promise)
     return directory
 
 
@@ -158,15 +161,15 @@ def test_a_log_that_is_gone_is_not_a_new_one(used: Path, lose: Callable[[Path], 
     lose(used / "log")
     for _ in range(2):
         boot = Boot(used).run()
-        assert (boot.shards, boot.asks) == ({}, [])
+        assert (boot.shards, boot.lost) == ({}, [])
         assert re.match(r"its log cannot be trusted: .*n1/log: .*fetches all data", boot.waiting)
     again = Boot(used, refetch=True).run()
     assert again.shards == {}
-    assert again.asks == [(0, LEAVE), (1, LEAVE)]
+    assert again.lost == [0, 1]
 
 
 def test_a_node_that_has_the_only_copy_refuses_to_start_without_its_log(tmp_path: Path) -> None:
-    Boot(tmp_path, nodes=1).run(promise)
+    promised(tmp_path, nodes=1)
     lose_files(tmp_path / "log")
     with pytest.raises(LogDamagedError, match="from a backup"):
         Boot(tmp_path, nodes=1).run()
@@ -174,7 +177,7 @@ def test_a_node_that_has_the_only_copy_refuses_to_start_without_its_log(tmp_path
 
 def test_only_the_last_log_is_kept_unless_its_refetch_is_unfinished(used: Path) -> None:
     def finish(node: Node) -> None:
-        for number in range(2):
+        for number in (0, 1, MAP_GROUP):
             node.admission.on_rebuilt(number)
 
     Boot(used, refetch=True).run()
@@ -197,7 +200,7 @@ def test_a_retired_log_stays_retired_until_it_is_fetched_again(used: Path) -> No
         assert boot.shards == {}
         assert "it is too old" in boot.waiting
     Boot(used, refetch=True).run()
-    assert Boot(used).run().asks == [(0, LEAVE), (1, LEAVE)]
+    assert Boot(used).run().lost == [0, 1]
 
 
 def test_a_first_start_that_ended_early_is_begun_again(
@@ -214,7 +217,7 @@ def test_a_first_start_that_ended_early_is_begun_again(
         with pytest.raises(KeyboardInterrupt):
             Boot(directory).run()
     zero(directory / "log")
-    Boot(directory).run(promise)
+    promised(directory)
     assert identity.log_incarnation(directory) == 0
     assert Boot(directory).run().shards[1][1] == TERM
 
@@ -333,12 +336,12 @@ def test_a_node_that_is_killed_while_it_begins_a_refetch_forgets_nothing(
     again = Boot(used).run()
     assert not again.forgot
     if not again.shards:
-        assert again.asks == [(0, LEAVE), (1, LEAVE)]
+        assert again.lost == [0, 1]
         (kept,) = used.glob("log.replaced-*")
         assert list(kept.glob("*.log"))
     # And once more with it: a log of its own each time.
     last = Boot(used, refetch=True).run()
-    assert last.asks == [(0, LEAVE), (1, LEAVE)]
+    assert last.lost == [0, 1]
     assert last.shards == {}
 
 
@@ -354,7 +357,7 @@ def test_a_node_whose_disk_is_gone_is_killed_while_it_begins_a_refetch(
     again = Boot(tmp_path / "n1").run()
     assert again.shards == {}, "it votes in none before it was removed, or others vouched for it"
     last = Boot(tmp_path / "n1", refetch=True).run()
-    assert last.asks == [(0, LEAVE), (1, LEAVE)]
+    assert last.lost == [0, 1]
     assert last.shards == {}
 
 
@@ -379,8 +382,8 @@ def test_a_node_that_fetches_says_whom_it_waits_for(used: Path) -> None:
 @pytest.mark.parametrize(("nodes", "needed"), [(2, 1), (3, 2), (4, 3), (5, 3)])
 def test_how_many_others_a_refetch_needs(nodes: int, needed: int) -> None:
     groups, up = config(nodes).groups_of("n1"), [f"n{2 + each}" for each in range(needed)]
-    assert not rejoin.groups_without_quorum("n1", groups, up.__contains__)
-    assert "n2" in rejoin.groups_without_quorum("n1", groups, up[1:].__contains__)[0]
+    assert not refetch_check.groups_without_quorum("n1", groups, up.__contains__)
+    assert "n2" in refetch_check.groups_without_quorum("n1", groups, up[1:].__contains__)[0]
 
 
 def test_a_log_is_kept_until_every_shard_has_a_leader(used: Path, tmp_path: Path) -> None:
@@ -427,7 +430,7 @@ def test_a_damaged_node_restarts_only_if_it_can_then_refetch(
     def look(node: Node) -> None:
         admission, peers, troubles = node.admission, node.peers, {trouble}
         map = bootstrap.completed(
-            bootstrap.initial_map(config(nodes)), {"n1": admission.disks.id}, b"key"
+            bootstrap.initial_map(config(nodes)), {"n1": admission.disks.id}, b"key", NEWEST
         )
         admission.use(map, node.config)
         admission.saved_epoch, admission.disks.damage = 1, "its log is damaged"
@@ -474,10 +477,10 @@ def test_shards_that_are_back_stay_back(used: Path) -> None:
 
     Boot(used, refetch=True).run(joined)
     later = Boot(used).run()
-    assert later.asks == [(1, LEAVE)]
+    assert later.lost == [1]
     lose_files(used / "log")
     damaged = Boot(used).run()
-    assert (damaged.shards, damaged.asks) == ({}, [])
+    assert (damaged.shards, damaged.lost) == ({}, [1])
     assert "its log cannot be trusted" in damaged.waiting
 
 
@@ -489,7 +492,7 @@ def test_a_damaged_record_is_made_again_as_advised(used: Path, content: bytes) -
     path.write_bytes(content)
     with pytest.raises(IdentityError, match=r"refetch\.json: damaged; start .*--refetch"):
         Boot(used).run()
-    assert Boot(used, refetch=True).run().asks == [(0, LEAVE), (1, LEAVE)]
+    assert Boot(used, refetch=True).run().lost == [0, 1]
     assert Refetch(used).incarnation == 2, "no two refetches share one"
 
 
@@ -528,67 +531,6 @@ def test_nothing_is_written_before_it_is_clear_that_nobody_uses_the_log(used: Pa
     Boot(used, refetch=True).run()
     (kept,) = used.glob("log.replaced-*")
     assert not (kept / "spare").exists()
-
-
-# --- the leader's side ------------------------------------------------------------------------
-
-
-class FakeCore:
-    is_changing = False
-    membership = Membership(["n1", "n2"])
-
-
-class FakeShard:
-    """A leader, as far as it knows."""
-
-    def __init__(self) -> None:
-        self.core = FakeCore()
-        self.driver = self
-        self.clock = self
-        self.leader = "n2"
-        self.leads = True
-        self.caught_up = 0
-        self.reads: list[Callable[[Outcome], None]] = []
-
-    def catch_up(self) -> float:
-        self.caught_up += 1
-        return 0.0
-
-    def read(self, done: Callable[[Outcome], None]) -> None:
-        self.reads.append(done)
-
-
-@pytest.mark.parametrize("action", [LEAVE, JOIN])
-def test_a_leader_answers_when_a_quorum_still_follows_it(action: bytes) -> None:
-    shard = FakeShard()
-    name = "n3" if action == LEAVE else "n1"
-    said: list[PeerResponse] = []
-
-    def ask(who: str = name) -> None:
-        request = PeerRequest(5, 0, "write", [action], 1000)
-        rejoin.serve(shard, ["n1", "n2", "n3"], who, request, said.append)  # type: ignore[arg-type]
-
-    ask()
-    assert (said, shard.caught_up) == ([], 1)
-    shard.reads.pop()(Outcome("applied"))
-    assert said == [PeerResponse(5, "done", pack(DONE), "")]
-    ask()
-    shard.reads.pop()(Outcome("refused"))
-    assert said[1:] == [PeerResponse(5, "refused", b"", "n2")]
-    ask()
-    shard.leads = False
-    shard.leader = "n1"
-    shard.reads.pop()(Outcome("applied"))
-    assert said[2:] == [PeerResponse(5, "refused", b"", "n1")]
-    ask()
-    ask("n9")
-    assert [each.status for each in said[3:]] == ["refused", "refused"]
-    assert shard.reads == []
-    shard.leads = True
-    shard.core.is_changing = True
-    ask()
-    shard.reads.pop()(Outcome("applied"))
-    assert said[5:] == [PeerResponse(5, "done", pack(WAIT), "")]
 
 
 # --- a turn -----------------------------------------------------------------------------------
@@ -673,37 +615,7 @@ def test_a_shard_that_takes_no_snapshots_is_told_once(used: Path) -> None:
     assert said == [{"shard": 0}]
 
 
-def test_a_cluster_of_before_goes_on_without_protected_mode(tmp_path: Path) -> None:
-    """It may have clients on other machines that send no password."""
+def test_protected_mode_holds_whatever_release_has_made_the_directory(used: Path) -> None:
     protected: list[bool] = []
-
-    def look(node: Node) -> None:
-        protected.append(node.server.settings.is_protected())
-
-    Boot(tmp_path / "n1").run(look)
-    Boot(tmp_path / "n1", refetch=True).run(look)
-    fields = identity.read(tmp_path / "n1")
-    made_before = {name: fields[name] for name in fields if name not in ("made_at", "check")}
-    checksummed.write(tmp_path / "n1" / identity.FILE_NAME, made_before)
-    Boot(tmp_path / "n1").run(look)
-    assert protected == [True, True, False]
-
-
-def test_a_cluster_of_before_stays_one_when_all_its_disks_are_new(tmp_path: Path) -> None:
-    """The last directory that was made by the first release may be gone one day."""
-    protected: list[bool] = []
-
-    def boot(**peer: Any) -> Callable[[Node], None]:
-        def run(node: Node) -> None:
-            node.peers.abouts = lambda: {"n2": About(**peer)}  # type: ignore[method-assign]
-            node._on_peer("n2", True)
-            node.peers.abouts = lambda: {"n2": None}  # type: ignore[method-assign]
-            protected.append(node.server.settings.is_protected())
-
-        return run
-
-    Boot(tmp_path / "n1", refetch=True).run(boot(knows=2, refetched=True))
-    Boot(tmp_path / "n1").run(boot(knows=2))
-    Boot(tmp_path / "n1").run(boot(knows=2, refetched=True))
-    assert protected == [True, False, False]
-    assert identity.level(tmp_path / "n1").is_old, "so it tells others"
+    Boot(used).run(lambda node: protected.append(node.server.settings.is_protected))
+    assert protected == [True]

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import tomllib
-from dataclasses import asdict, replace
-from pathlib import Path
+from dataclasses import asdict
 from typing import Any
 
 import pytest
@@ -13,7 +12,6 @@ from support.cluster_file import to_toml
 from ringleader.node.sizing import fit
 from ringleader.runtime.config.cluster import ClusterConfig, Limits
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.datadir import identity
 
 MIB = 2**20
 
@@ -72,15 +70,3 @@ def test_a_tiny_cgroup_gets_a_warning_and_still_a_limit() -> None:
     found = fit(config(), 64 * MIB)
     assert found.warnings
     assert found.config.limits.memory_bytes_max > 0
-
-
-@pytest.mark.parametrize("made_at", [1, 4, 5])
-def test_an_upgrade_lowers_no_limit(tmp_path: Path, made_at: int) -> None:
-    written = config()
-    written.check_identity(tmp_path, "a")
-    identity.update(tmp_path, {"made_at": made_at})
-    found = fit(written, 512 * MIB, tmp_path)
-    assert (found.config.limits == Limits()) == bool(found.warnings) == (made_at < 5)
-    assert not fit(config(memory_bytes_max=50 * MIB), 512 * MIB, tmp_path).warnings
-    assert fit(replace(written, is_from_environment=True), 512 * MIB, tmp_path).chosen
-    assert fit(written, 512 * MIB, tmp_path / "new").chosen

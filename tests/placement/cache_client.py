@@ -1,4 +1,4 @@
-"""A process that reads and writes through the quick start's `shared_cache`, and finds stale reads.
+"""A process that reads and writes through the example's `shared_cache`, and finds stale reads.
 
 It runs in a folder that has that module, and is its module `database` too. It alone writes every
 third key, and each value is higher than the one before.

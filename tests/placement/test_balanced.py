@@ -22,6 +22,8 @@ from ringleader.placement import Locator, Ranges, Replicas, load_ring, spreading
 from ringleader.placement.balanced import units_of
 from ringleader.placement.spreading import SHIFT
 
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
+
 CIRCLE = 1 << 64
 
 
@@ -105,7 +107,7 @@ def test_history_counts() -> None:
 
 
 @pytest.mark.ci("replicas2")
-@pytest.mark.parametrize("replicas", [None, Replicas(2, spread="zone"), Replicas(2)])
+@pytest.mark.parametrize("replicas", [None, Replicas(2, spread="zone"), Replicas(2, "node")])
 def test_a_ring_of_several_nodes_takes_them_in_the_order_of_their_names(replicas: Any) -> None:
     nodes = [Node(name, 1 + i % 3, zone=f"z{i % 2}") for i, name in enumerate(names(20))]
     nodes[4] = nodes[4].with_weight(0)
@@ -624,7 +626,7 @@ def test_the_hand_made_form_is_the_format() -> None:
     ring = HashRing.from_bytes(saved([(b"a", 1, [8])], policy=b"\1\1\3"))
     assert ring.replicas == Replicas(3, spread="zone")
     ring = HashRing.from_bytes(saved([(b"a", 1, [8])], policy=b"\2\0\1\2\0eu\2"))
-    assert ring.replicas == Replicas({"eu": 2})
+    assert ring.replicas == Replicas({"eu": 2}, "node")
 
 
 def test_every_prefix_and_every_flipped_bit_is_refused() -> None:

@@ -13,6 +13,8 @@ from support.inverse import around, undo
 
 from ringleader import HashRing, Node, Replicas, kernels
 
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
+
 SIZE = 8 if kernels.PURE else 60
 
 

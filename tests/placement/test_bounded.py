@@ -41,8 +41,6 @@ from ringleader.placement.nginx import NginxRing
 from ringleader.placement.slots import RedisSlots
 from ringleader.placement.tokens import TokenRing
 
-pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
-
 VECTORS = Path(__file__).parents[1] / "vectors"
 Sized = Callable[[int], int]
 C = st.sampled_from([1.01, 1.1, 1.25, 2, Fraction(4, 3), 50.0])

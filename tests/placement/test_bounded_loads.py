@@ -17,6 +17,8 @@ from placement.test_locators import KINDS, NAMES, NODES, Kind, of_kinds
 from ringleader import Exclusion, HashRing, Node, errors, kernels, placement
 from ringleader.placement import BoundedLoads, ShuffleShards
 
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
+
 STEPS = 60 if kernels.PURE else 400
 
 

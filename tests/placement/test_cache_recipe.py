@@ -1,4 +1,4 @@
-"""The cache of docs/start/ring.md gives no stale read, with real servers and three processes."""
+"""The cache of examples/shared_cache gives no stale read, with real servers and three processes."""
 
 from __future__ import annotations
 
@@ -7,17 +7,21 @@ import signal
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+import redis
 from placement import cache_client
 from support.ports import free_ports
 
 pytestmark = pytest.mark.needs("redis-server")
 
-PAGE = Path(__file__).parents[2] / "docs/start/ring.md"
+MODULE = Path(__file__).parents[2] / "examples/shared_cache/shared_cache.py"
 NAMES = [f"cache-{number}" for number in range(1, 5)]
 
 
@@ -99,8 +103,72 @@ def fleet(tmp_path: Path) -> Iterator[Fleet]:
 
 
 def recipe() -> str:
-    (source,) = re.findall(r"(?ms)^# shared_cache\.py$.*?(?=^```)", PAGE.read_text("utf-8"))
-    return source
+    """With a short `SKIP_S`, so that the processes soon read from a server that has returned."""
+    return MODULE.read_text("utf-8").replace("= 3600, 0.2, 2\n", "= 3600, 0.2, 0.05\n")
+
+
+@pytest.fixture
+def cache(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> Iterator[SimpleNamespace]:
+    """The module in this process, with all keys cached. `calls` counts those of its database."""
+    calls = Counter()
+
+    def counted(name: str, result: object) -> object:
+        calls[name] += 1
+        time.sleep(0.002)
+        return result
+
+    database = SimpleNamespace(
+        load=lambda key: counted("load", key),
+        generations=lambda: counted("generations", dict.fromkeys(NAMES, 0)),
+    )
+    monkeypatch.setitem(sys.modules, "database", database)
+    source = re.sub(r"(?m)^PORTS = .*", f"PORTS = {fleet.ports}", MODULE.read_text("utf-8"))
+    exec(source, names := {})
+    module = SimpleNamespace(**names, calls=calls)
+    for server in module.servers.values():
+        while not is_up(server):
+            time.sleep(0.02)
+    assert [*map(module.read, cache_client.KEYS)] == cache_client.KEYS
+    calls.clear()
+    yield module
+    for server in module.servers.values():
+        server.close()
+
+
+def is_up(server: redis.Redis) -> bool:
+    with suppress(redis.RedisError):
+        return server.ping()
+    return False
+
+
+@pytest.mark.ci
+def test_a_silent_server_is_not_asked_for_each_read(fleet: Fleet, cache: SimpleNamespace) -> None:
+    server, asked = cache.servers["cache-1"], []
+    get, server.get = server.get, lambda key: asked.append(key) or get(key)
+    fleet.servers["cache-1"].send_signal(signal.SIGSTOP)
+    keys, began_s = [key for key in cache_client.KEYS if cache.ring[key] == "cache-1"], time.time()
+    assert [*map(cache.read, keys * 5)] == keys * 5
+    assert 1 <= len(asked) <= 1 + (time.time() - began_s) / cache.SKIP_S < len(keys) * 5
+
+
+@pytest.mark.ci
+def test_a_full_server_still_has_hits(cache: SimpleNamespace) -> None:
+    for server in cache.servers.values():
+        server.config_set("maxmemory", 1)
+    keys = ["new", *cache_client.KEYS]
+    assert ([*map(cache.read, keys)], cache.calls["load"]) == (keys, 1)
+
+
+@pytest.mark.ci
+def test_threads_share_the_generations(cache: SimpleNamespace) -> None:
+    def read(key: str) -> None:
+        while time.monotonic() < began_s + 1:
+            cache.read(key)
+
+    began_s = time.monotonic()
+    with ThreadPoolExecutor(len(cache_client.KEYS)) as pool:
+        [*pool.map(read, cache_client.KEYS)]
+    assert 1 <= cache.calls["generations"] <= 1 + (time.monotonic() - began_s) / cache.REFRESH_S
 
 
 @pytest.mark.ci

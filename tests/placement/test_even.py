@@ -14,6 +14,8 @@ import pytest
 
 from ringleader import HashRing, Node, Replicas, errors, placement
 
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
+
 NODES = [Node(f"n{at:02}", dc=f"d{at % 3}", zone=f"z{at % 3}") for at in range(12)]
 
 

@@ -18,7 +18,7 @@ from placement.test_locators import KINDS, NAMES, NODES, Kind, of_kinds
 from ringleader import Exclusion, HashRing, Node, Replicas, errors, kernels, limits, placement
 from ringleader.placement import NO_NODE
 
-pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
 
 KEYS = [f"user:{number}" for number in range(30 if kernels.PURE else 600)]
 DOWN = [NAMES[1], NAMES[4], NAMES[8]]
@@ -72,6 +72,8 @@ def test_the_answers_are_those_without_the_nodes(kind: Kind, form: Any) -> None:
 )
 def test_with_weights_and_after_changes(name: str, form: Any) -> None:
     locator = getattr(placement, name)([node.with_weight(at % 4) for at, node in enumerate(NODES)])
+    if name in ("KetamaRing", "EnvoyRing"):
+        locator.int_keys = "bytes"
     down = form([*DOWN, "late:1"])
     locator.get_node("k", exclude=down)
     locator.add_nodes(["late:1", "0.first:1"])
@@ -550,6 +552,7 @@ def test_a_retry_stays_in_the_kernels(form: Any) -> None:
     loads, tried = placement.BoundedLoads(ring), form([ring["key"]])
     loads.release(loads.acquire("other"))
     ring.get_node(0, exclude=[])
+    ring.get_nodes("key", 3)  # a table finds out once whether it needs a spread
 
     def work() -> None:
         ring.get_node("key", exclude=tried)

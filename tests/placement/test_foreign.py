@@ -15,7 +15,7 @@ import pyarrow as pa
 import pytest
 
 from ringleader import Node, Replicas, errors, placement
-from ringleader.placement import IntKeyWarning, KetamaRing, RedisSlots, TokenRing
+from ringleader.placement import KetamaRing, RedisSlots, TokenRing
 
 VECTORS = Path(__file__).parent.parent / "vectors"
 sys.path.insert(0, str(VECTORS))
@@ -56,9 +56,20 @@ def test_ints_as_text_or_bytes(make: Any) -> None:
     for way in WAYS:
         unchosen = make(NAMES)
         assert way(text, INTS) == way(unchosen, TEXTS) != way(raw, INTS)
-        with pytest.warns(IntKeyWarning) as caught:
-            assert way(unchosen, INTS) == way(unchosen, INTS) == way(raw, INTS)
-        assert [warning.filename for warning in caught] == [__file__]
+        with pytest.raises(errors.KeyTypeError, match='int_keys="text"'):
+            way(unchosen, INTS)
+
+
+@formats
+def test_a_saved_locator_without_a_choice_takes_one(make: Any) -> None:
+    loaded = pickle.loads(pickle.dumps(make(NAMES)))
+    before = loaded.copy()
+    loaded.int_keys = "bytes"
+    assert (loaded, before.int_keys) == (make(NAMES, int_keys="bytes"), None)
+    assert loaded.lookup(INTS).tolist() == make(NAMES, int_keys="bytes").lookup(INTS).tolist()
+    for locator in loaded, placement.HashRing(NAMES):
+        with pytest.raises(errors.SettingError, match="keys would move"):
+            locator.int_keys = "text"
 
 
 @formats
@@ -127,7 +138,7 @@ def test_tokens_as_text() -> None:
             ring.lookup_tokens(wrong)
 
 
-@pytest.mark.parametrize("n", [1, 3, Replicas(3, "zone")])
+@pytest.mark.parametrize("n", [1, Replicas(3, "node"), Replicas(3, "zone")])
 def test_replicas_by_token(n: Any) -> None:
     ring = TokenRing(Node(name, zone="xy"[name < "c"]) for name in NAMES)
     for name in "ab":

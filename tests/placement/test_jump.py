@@ -218,6 +218,6 @@ def test_closest_first_in_the_order_of_buckets() -> None:
     assert jump.local_first(["a", "z", "m"], "eu", "x") == ["m", "z", "a"]
     with pytest.raises(errors.NodeNotFound):
         jump.local_first(["q"], "eu")
-    policy = Replicas({"eu": 2, "us": 1})
+    policy = Replicas({"eu": 2, "us": 1}, "node")
     for key in ("a", "b", "c"):
         assert sorted(jump.get_nodes(key, policy)) == ["a", "m", "z"]

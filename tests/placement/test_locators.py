@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 from ringleader import HashRing, Node, Replicas, errors, placement
 from ringleader.placement import Locator
 
-pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
 
 NAMES = [f"10.0.0.{number}:11211" for number in range(1, 10)]
 NODES = [
@@ -45,20 +45,21 @@ class Kind:
     is_empty_possible: bool = True
 
 
+foreign = partial(partial, int_keys="bytes")
 KINDS = [
     Kind("HashRing", HashRing),
     Kind("HashRing balanced", partial(HashRing, placement="balanced")),
-    Kind("KetamaRing", placement.KetamaRing),
-    Kind("KetamaRing libmemcached", partial(placement.KetamaRing, flavor="libmemcached")),
-    Kind("NginxRing", placement.NginxRing),
-    Kind("EnvoyRing", placement.EnvoyRing),
+    Kind("KetamaRing", foreign(placement.KetamaRing)),
+    Kind("KetamaRing libmemcached", foreign(placement.KetamaRing, flavor="libmemcached")),
+    Kind("NginxRing", foreign(placement.NginxRing)),
+    Kind("EnvoyRing", foreign(placement.EnvoyRing)),
     Kind("TokenRing", placement.TokenRing),
-    Kind("RedisSlots", placement.RedisSlots),
+    Kind("RedisSlots", foreign(placement.RedisSlots)),
     Kind("Maglev", placement.Maglev),
     Kind("JumpHash", placement.JumpHash, changes=False),
     Kind("Rendezvous", placement.Rendezvous),
     Kind("Rendezvous skeleton", partial(placement.Rendezvous, skeleton=True)),
-    Kind("Rendezvous pymemcache", partial(placement.Rendezvous, flavor="pymemcache")),
+    Kind("Rendezvous pymemcache", foreign(placement.Rendezvous, flavor="pymemcache")),
     Kind("AnchorHash", placement.AnchorHash),
     Kind("MementoHash", placement.MementoHash),
     Kind("MultiProbe", placement.MultiProbe),

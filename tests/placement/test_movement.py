@@ -23,8 +23,6 @@ from ringleader.placement import (
 from ringleader.placement.located import Located
 from ringleader.placement.movement import due_shares
 
-pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
-
 CIRCLE = 1 << 64
 
 

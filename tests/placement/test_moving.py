@@ -16,6 +16,9 @@ from support.scale import seeds
 
 from ringleader import HashRing, Node, Replicas, errors, placement
 from ringleader.placement import plan_phases
+from ringleader.placement.owners import NO_NODE
+
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
 
 KINDS = {
     "HashRing": partial(HashRing, vnodes=8),
@@ -94,7 +97,7 @@ def test_every_locator_changes(kind: str, has_replicas: bool, seed: int) -> None
     if has_replicas:
         move(chance, old, new, chance.choice(POLICIES), leaving[:1])
     else:
-        move(chance, old, new, None, [])
+        move(chance, old, new, 1 if kind == "Partitions" else None, [])
 
 
 def test_a_ring_becomes_another_algorithm() -> None:
@@ -128,6 +131,76 @@ def test_a_node_that_is_down_stays_while_others_join() -> None:
         plan_phases(new, old, 3, down=[node(1).name])
 
 
+# --- refills --------------------------------------------------------------------------------------
+
+
+def refill(seed: int, kind: str, deaths: int, *, is_named: bool = True) -> None:
+    """A node loses its data, and maybe the nodes and the policy change too."""
+    chance = random.Random(seed)
+    old, new, _ = random_change(chance, KINDS[kind])
+    new = chance.choice([old, new])
+    policy, new_policy = chance.choices(POLICIES[1:], k=2)
+    if deaths > 1:
+        policy = new_policy = 2
+    empty = chance.choice(sorted({*old.names} & {*new.names}))
+    settings = random_settings(chance) | {"refill": [empty] if is_named else []}
+    phases = plan_phases(old, new, policy, new_policy=new_policy, **settings)
+    names = sorted({*old.names, *new.names})
+    service = Service(chance, {*names}, [])
+    service.fill(plan_phases(old, old, policy))
+    service.nodes[empty].clear()
+    service.announced.clear()  # the node refuses the earlier tokens
+    dying = {name: chance.randrange(len(phases)) for name in chance.sample(names, deaths)}
+    service.follow(phases, deaths=dying)
+    if deaths < 2:
+        assert_placed(service, new, new_policy)
+    for phase in (each.phase for each in service.announced):
+        for one, many in [
+            (phase.readers, phase.lookup_readers),
+            (phase.writers, phase.lookup_writers),
+        ]:
+            rows = [[phase.names[at] for at in row if at != NO_NODE] for row in many(KEYS).tolist()]
+            assert rows == [*map(one, KEYS)]
+
+
+@pytest.mark.parametrize("seed", seeds(range(len(KINDS)), 400))
+def test_a_node_is_refilled(seed: int) -> None:
+    refill(seed, list(KINDS)[seed % len(KINDS)], seed % 3)
+
+
+def test_an_empty_node_that_is_not_refilled_gives_wrong_reads() -> None:
+    with pytest.raises(WrongReadError):
+        refill(0, "HashRing", 0, is_named=False)
+
+
+@pytest.mark.parametrize("kind", ["HashRing", "Rendezvous"])
+def test_a_refill_without_a_source_is_refused(kind: str) -> None:
+    old, fewer = (KINDS[kind]([*map(node, range(first, 6))]) for first in (0, 1))
+    first, second, third = (node(number).name for number in range(3))
+    for new, policy, down, empty in [
+        (old, None, [], [first]),
+        (old, 2, [], old.names),
+        (old, 2, old.names[1:], [first]),
+        (old, 3, [second], [second]),
+        (fewer, 3, [], [first, third]),
+    ]:
+        with pytest.raises(errors.SettingError, match="refill"):
+            plan_phases(old, new, policy, down=down, refill=empty)
+    with pytest.raises(errors.NodeTypeError, match="refill is one name"):
+        plan_phases(old, old, 3, refill=first)
+
+
+def test_a_whole_datacenter_is_refilled() -> None:
+    ring, policy = KINDS["HashRing"](map(node, range(8))), Replicas({"eu": 1, "us": 1})
+    empty = [each.name for each in ring.nodes if each.dc == "us"]
+    service = Service(random.Random(0), {*ring.names}, [])
+    phases = plan_phases(ring, ring, policy, refill=empty)
+    service.fill(phases)
+    assert not any(service.nodes[name] for name in empty)
+    service.follow(phases)
+    assert_placed(service, ring, policy)
+
+
 # --- other policies -------------------------------------------------------------------------------
 
 
@@ -146,7 +219,7 @@ def test_partitions_get_another_number_of_replicas(before: int, after: int) -> N
     new.set_replicas(after)
     new.rebalance()
     move(random.Random(0), old, new, before, [], after)
-    for policy in (None, before, after):
+    for policy in (before, after):
         with pytest.raises(errors.PolicyError, match=f"policy={before} and new_policy={after}"):
             plan_phases(old, new, policy)
         with pytest.raises(errors.PolicyError, match="new_policy"):

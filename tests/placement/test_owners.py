@@ -13,7 +13,9 @@ from placement.test_locators import KINDS, NODES, Kind
 
 from ringleader import HashRing, Replicas, errors, kernels
 from ringleader.keys import as_column, uuid_keys
-from ringleader.placement import NO_NODE, JumpHash
+from ringleader.placement import NO_NODE, JumpHash, KetamaRing
+
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
 
 pa, pd, pl = map(pytest.importorskip, ("pyarrow", "pandas", "polars"))
 
@@ -135,16 +137,20 @@ def test_empty_columns_of_any_type() -> None:
 
 
 def test_columns_that_only_pandas_has() -> None:
-    days = pd.period_range("1970-01-02", periods=2, freq="D")
     for keys, same in (
         (pd.Series([2**60 + 1, 0], dtype="Sparse[int]"), [2**60 + 1, 0]),
         (pd.Series(["a", 1], dtype="category"), ["a", 1]),
         (pd.Series([2**63, -1], dtype=object), [2**63, -1]),
-        (pd.Series(days), [1, 2]),
     ):
         assert as_column(keys).tolist() == as_column(same).tolist()
         assert as_column(keys.to_frame("id")).tolist() == as_column(same).tolist()
-    for keys in (days, pd.Series(pd.interval_range(0, 2)), pd.Series([0.5], dtype="Sparse")):
+    days = pd.period_range("1970-01-02", periods=2, freq="D")
+    for keys in (
+        days,
+        pd.Series(days),
+        pd.Series(pd.interval_range(0, 2)),
+        pd.Series([0.5], dtype="Sparse"),
+    ):
         with pytest.raises(errors.KeyTypeError, match=r"position 0 is (Period|Interval|float)"):
             RING.lookup(keys)
 
@@ -266,3 +272,87 @@ def test_text_of_16_bytes_is_no_uuid(text: str) -> None:
     for column in ([text.encode()], pa.array([text.encode()])):
         assert uuid_keys(column, "bytes").tobytes() == text.encode()
     assert uuid_keys(texts, "bytes", skip=np.array([False, True]))[1].tobytes() == bytes(16)
+
+
+@pytest.mark.parametrize("kind", ["uuid", "json_"])
+def test_an_extension_type_does_not_say_which_bytes_are_the_key(kind: str) -> None:
+    cells = pa.array(["0123456789abcdef"], getattr(pa, kind)().storage_type)
+    cells = pa.ExtensionArray.from_storage(getattr(pa, kind)(), cells)
+    series = pd.Series(pd.arrays.ArrowExtensionArray(cells))
+    columns = [cells, pa.chunked_array([cells]), pa.table({"id": cells}), series]
+    columns += [series.array, pd.Index(series), series.to_frame("id")]
+    ring = HashRing(["a", "b"])
+    for column in (*columns, pa.DictionaryArray.from_arrays([0], cells)):
+        for nulls in ("refuse", "keep"):
+            with pytest.raises(errors.KeyTypeError, match="has no defined key bytes"):
+                ring.lookup(column, nulls=nulls)
+    for column in columns if kind == "uuid" else ():
+        assert uuid_keys(column, "bytes").tobytes() == b"0123456789abcdef"
+
+
+@pytest.mark.parametrize("form", COLUMNS)
+@pytest.mark.parametrize("nulls", ["skip", "keep"])
+def test_a_key_is_in_the_batch_of_each_replica(form: str, nulls: Any) -> None:
+    keys, make = COLUMNS[form]
+    down = {node.name for node in NODES if node.dc == NODES[0].dc}
+    policy = Replicas({node.dc: 2 for node in NODES}, "zone")
+    options: dict[str, Any] = {"exclude": down, "allow_fewer": True}
+    wanted: dict[Any, list[int]] = {}
+    for row, key in enumerate(keys):
+        names = (
+            [None] * (nulls == "keep") if key is None else RING.get_nodes(key, policy, **options)
+        )
+        for name in names:
+            wanted.setdefault(name, []).append(row)
+    rows = RING.group_keys(make(keys), policy, rows=True, nulls=nulls, **options)
+    assert {name: batch.tolist() for name, batch in rows.items()} == wanted
+    batches = RING.group_keys(make(keys), policy, nulls=nulls, **options)
+    assert {name: len(batch) for name, batch in batches.items()} == {
+        name: len(batch) for name, batch in wanted.items()
+    }
+    for name, batch in batches.items():
+        if name is not None:
+            assert (
+                as_column(batch).tolist() == as_column([keys[at] for at in wanted[name]]).tolist()
+            )
+
+
+def test_a_snapshot_groups_by_replicas_too() -> None:
+    ring, keys = HashRing(list("abcde")), [f"user:{number}" for number in range(100)]
+    for threads in (1, 2):
+        assert ring.snapshot().group_keys(keys, 3, threads=threads) == ring.group_keys(keys, 3)
+
+
+@pytest.mark.parametrize("values", [["a", "b", None, "é"], [5, -1, None, 2**62]])
+def test_a_long_dictionary_answers_as_its_keys(values: list[Any]) -> None:
+    ring = HashRing(list("abcdefg"))
+    indices = pa.array([0, 1, 3, 3, 1] * 200, pa.int16())
+    one, other = (pa.DictionaryArray.from_arrays(indices, it) for it in (values, values[::-1]))
+    with_null = pa.DictionaryArray.from_arrays(pa.array([0, None] * 400, pa.int8()), values)
+    ketama = KetamaRing(["a:1", "b:1", "c:1"], int_keys="text")
+    for column in (one, one[3:], pa.chunked_array([one, one[7:], other, one]), with_null):
+        keys = column.to_pylist()
+        for on in (ring, ring.snapshot(), ketama):
+            assert np.array_equal(on.lookup(column, nulls="keep"), on.lookup(keys, nulls="keep"))
+            found = on.lookup_replicas(column, 3, nulls="keep")
+            assert np.array_equal(found, on.lookup_replicas(keys, 3, nulls="keep"))
+        if None in keys:
+            with pytest.raises(errors.KeyTypeError, match=f"position {keys.index(None)} is null"):
+                ring.lookup(column)
+        else:
+            assert np.array_equal(ring.lookup(column), ring.lookup(keys))
+    damaged = pa.DictionaryArray.from_arrays(pa.array([0] * 900 + [4]), values, safe=False)
+    if not kernels.PURE:
+        with pytest.raises(errors.ColumnError, match="position 900"):
+            ring.lookup(damaged)
+
+
+@pytest.mark.parametrize("dtype", ["str", "string[python]", "string[pyarrow]", "category"])
+@pytest.mark.parametrize("count", [3, 600])
+def test_a_missing_key_of_pandas_is_a_null(dtype: str, count: int) -> None:
+    keys = pd.Series(["a", "b"] * count + [None], dtype=dtype)
+    for column in (keys, pd.Index(keys), keys.array):
+        assert np.array_equal(RING.lookup(column[:-1]), RING.lookup(["a", "b"] * count))
+        assert RING.lookup(column, nulls="keep")[-1] == NO_NODE
+        with pytest.raises(errors.KeyTypeError, match=f"position {2 * count} is (null|None)"):
+            RING.lookup(column)

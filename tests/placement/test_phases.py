@@ -7,13 +7,13 @@ import dataclasses
 import json
 import os
 import pickle
+import random
 import subprocess
 import sys
 import zlib
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -22,7 +22,8 @@ from vectors.make_plan_pickles import PLANS, digest
 
 from ringleader import HashRing, Node, Replicas, errors, hashing, placement
 from ringleader.placement import NO_NODE, JumpHash, Rendezvous, plan_phases
-from ringleader.placement.plan import make_plan
+
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
 
 KEYS = [f"user:{number}" for number in range(200)]
 POLICY = Replicas({"eu": 2, "us": 1})
@@ -310,13 +311,6 @@ def test_work_with_ranges_is_pickled_without_its_locator() -> None:
     assert secret[:8] not in pickle.dumps(step)
 
 
-def test_a_plan_needs_only_the_public_attributes_of_a_movement() -> None:
-    movement = OLD.diff(NEW, POLICY)
-    public = {name: getattr(movement, name) for name in dir(movement) if name[0] != "_"}
-    plan = make_plan(SimpleNamespace(**public))
-    assert plan.to_dict() == movement.plan().to_dict()
-
-
 def test_a_transfer_has_only_its_documented_fields() -> None:
     transfer = OLD.diff(NEW).plan().steps[0].transfers[0]
     assert (
@@ -381,3 +375,15 @@ def test_bad_deaths_are_refused(phases: Any) -> None:
     ]:
         with pytest.raises(error, match=words):
             phases[1].without(dead)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_columns_answer_as_single_keys_after_deaths(phases: Any, seed: int) -> None:
+    chance = random.Random(seed)
+    dead = {
+        name: chance.randrange(len(phases)) for name in chance.sample(phases[0].names, seed % 3 + 1)
+    }
+    for phase in (it.without(dead) for it in chance.sample(phases, 4)):
+        keys = KEYS[:100]
+        assert named(phase, phase.lookup_readers(keys)) == list(map(phase.readers, keys))
+        assert named(phase, phase.lookup_writers(np.array(keys))) == list(map(phase.writers, keys))

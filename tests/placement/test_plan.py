@@ -111,6 +111,7 @@ def test_replayed(
     down: set[str],
 ) -> None:
     policy = Replicas(2, spread="zone") if replicas == "zone" else replicas
+    policy = Replicas(policy, "node") if isinstance(policy, int) else policy
     movement = old.diff(new, policy, down=down & set(old.names))
     plan = movement.plan(
         max_concurrent_per_node=concurrent,

@@ -22,6 +22,8 @@ from ringleader.placement import points, topology
 from ringleader.placement.placers import PlacerLocator
 from ringleader.placement.ranges import Space
 
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
+
 VECTORS = Path(__file__).parents[1] / "vectors" / "replicas.json"
 DCS = ("eu", "us", "ap")
 

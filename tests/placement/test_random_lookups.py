@@ -17,6 +17,8 @@ from support.scale import seeds
 
 from ringleader import Node, Replicas, kernels
 
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
+
 #: These have no nodes of weight 0.
 UNWEIGHTED = ("JumpHash", "Rendezvous pymemcache", "TokenRing")
 #: A long column has more keys than a block of the kernels, and than there are nodes.

@@ -18,7 +18,7 @@ from ringleader import Node, Replicas, errors, kernels
 from ringleader._reference.hashing import murmur3_x86_32
 from ringleader.placement import Locator, Rendezvous
 
-pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
 
 NAMES = [f"node-{i}" for i in range(10)]
 KEYS = np.arange(500 if kernels.PURE else 20_000, dtype=np.uint64)
@@ -31,7 +31,9 @@ MAKERS: dict[str, Callable[..., Rendezvous]] = {
     "skeleton": lambda nodes=NAMES, **kw: Rendezvous(
         nodes, skeleton=True, fanout=2, clusters=4, **kw
     ),
-    "pymemcache": lambda nodes=NAMES, **kw: Rendezvous(nodes, flavor="pymemcache", **kw),
+    "pymemcache": lambda nodes=NAMES, **kw: Rendezvous(
+        nodes, flavor="pymemcache", int_keys="bytes", **kw
+    ),
 }
 
 

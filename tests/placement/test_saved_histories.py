@@ -25,14 +25,14 @@ from ringleader import HashRing, Node, Replicas
 from ringleader.errors import RingleaderError
 from ringleader.placement import Partitions
 
-pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
+pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
 
 KEYS = np.random.default_rng(3).integers(0, 2**64, 300, dtype=np.uint64)
 POLICIES = [
     Replicas(3, "even-zone"),
     Replicas(3, "zone"),
     Replicas(2, "zone"),
-    Replicas(2),
+    Replicas(2, "node"),
     Replicas({"eu": 2, "us": 1}, "even-zone"),
 ]
 MAKERS = {kind.name: kind.make for kind in KINDS} | {

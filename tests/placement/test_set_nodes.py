@@ -147,3 +147,14 @@ def test_a_changed_ring_equals_a_new_one(wanted: Any) -> None:
 def test_a_weight_that_only_equals_the_present_one_is_checked() -> None:
     with pytest.raises(errors.NodeTypeError):
         placement.HashRing(["a"]).set_nodes({"a": True})
+
+
+def test_the_same_names_in_another_order_or_with_other_properties_are_a_change() -> None:
+    jump = placement.JumpHash([Node("b", zone="z"), "a"])
+    table = jump.table
+    jump.set_nodes((Node("b", zone="z"), "a"))
+    assert jump.table is table
+    with pytest.raises(errors.NodeError, match="has bucket 1"):
+        jump.set_nodes(["a", Node("b", zone="z")])
+    jump.set_nodes(["b", "a"])
+    assert list(jump.nodes) == [Node("b"), Node("a")]

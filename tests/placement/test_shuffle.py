@@ -192,7 +192,7 @@ def test_a_lone_zone_is_named_once_and_spread_node_follows_the_weights() -> None
     assert share == pytest.approx(0.1 / 31.1, abs=0.01 if kernels.PURE else 0.001)
     by_weight = Rendezvous(fleet.nodes)
     for tenant in TENANTS:
-        assert set(weighted.subset(tenant)) == set(by_weight.get_nodes(tenant, 4))
+        assert set(weighted.subset(tenant)) == set(by_weight.get_nodes(tenant, Replicas(4, "node")))
     assert pickle.loads(pickle.dumps(weighted)).spread == "node"
     with pytest.raises(errors.SettingError, match="even-zone, node"):
         ShuffleShards(fleet, 4, spread="zone")

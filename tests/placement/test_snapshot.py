@@ -154,13 +154,11 @@ def test_two_billion_numbered_buckets_take_no_memory() -> None:
 @pytest.mark.parametrize(
     "look_up", [lambda of: of[5], lambda of: of.lookup([5]), lambda of: of.lookup(iter([5]))]
 )
-def test_an_int_key_warns_as_in_its_locator(look_up: Any) -> None:
+def test_an_int_key_is_refused_as_in_its_locator(look_up: Any) -> None:
     snapshot = placement.KetamaRing(NAMES[:3]).snapshot()
-    snapshot["text gives no warning"]
-    with pytest.warns(placement.IntKeyWarning) as caught:
+    snapshot["text is accepted"]
+    with pytest.raises(errors.KeyTypeError, match="int_keys"):
         look_up(snapshot)
-    assert [warning.filename for warning in caught] == [__file__]
-    look_up(snapshot)  # it warns only once
 
 
 @pytest.mark.parametrize("kind", ["ring", "ketama-text"])

@@ -1,4 +1,4 @@
-"""A command can have a later one run exactly once, and an atomic one is undone if it raises."""
+"""A command can have a later one run exactly once, and one that raises is undone."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Self
+from urllib.request import Request, urlopen
 
 import pytest
 from runtime.counter import TIMEOUT_S, wait_for
+from support.ports import free_ports
 
 from ringleader.errors import MisuseError, SchemaError, SettingError
 from ringleader.limits import OBJECT_ALARM_ATTEMPTS
@@ -30,7 +32,6 @@ from ringleader.replicated import (
     set_alarm,
 )
 from ringleader.replicated.testing import advance_clock, check, local_members
-from ringleader.runtime.datadir import level
 from ringleader.services.objects.models import Model
 
 HOUR = 3600.0
@@ -49,7 +50,7 @@ class Bell:
     def cancel(self, key: str) -> None:
         cancel_alarm(key)
 
-    @command
+    @command(atomic=False)
     def ring(self, text: str) -> None:
         self.rung.append(None if self.is_broken else text)  # type: ignore[arg-type]
         if text == "raise":
@@ -183,7 +184,7 @@ IS_UP = [True]
 class Rates:
     updates: int = 0
 
-    @command(atomic=True)
+    @command
     def refresh(self, source: str) -> None:
         assert self.updates == 0 or (alarm := get_alarm("refresh")) is None or alarm.has_failed
         set_alarm("refresh", now() + HOUR, self.refresh, source)
@@ -212,7 +213,27 @@ def alarm_counts(member: Member[Any]) -> list[int]:
 
 
 @pytest.mark.ci
-def test_an_atomic_alarm_that_raises_runs_again_and_then_stays_as_failed(tmp_path: Path) -> None:
+def test_the_open_pages_name_no_object_alarm_or_exception(tmp_path: Path) -> None:
+    def page(path: str) -> str:
+        request = Request(f"http://127.0.0.1:{port}{path}", headers={"ringleader-query": "1"})
+        with urlopen(request, timeout=TIMEOUT_S) as response:
+            return str(response.read().decode())
+
+    [port], IS_UP[0] = free_ports(1), True
+    with replicate(Rates, directory=tmp_path, http_port=port) as member:
+        member.get("ann@example.com").refresh("4111-1111")
+        IS_UP[0] = False
+        for _ in range(OBJECT_ALARM_ATTEMPTS):
+            advance_clock(member, HOUR + 1)
+        assert alarm_counts(member) == [0, 0, 1]
+        wait_for(lambda: "alarms" in page("/console/now"), "the warning")
+        shown = " ".join(map(page, ("/status", "/health/all", "/metrics", "/console/now")))
+        for private in "ann@example.com", "'refresh'", "4111-1111":
+            assert (private in member.status()["warnings"][0], private in shown) == (True, False)
+
+
+@pytest.mark.ci
+def test_an_alarm_that_raises_runs_again_and_then_stays_as_failed(tmp_path: Path) -> None:
     IS_UP[0] = True
     with replicate(Rates, directory=tmp_path) as member:
         (rates := member.get()).refresh("bank")
@@ -237,9 +258,7 @@ def test_an_atomic_alarm_that_raises_runs_again_and_then_stays_as_failed(tmp_pat
         advance_clock(member, 99 * HOUR)
         assert (updates, failed.failures, failed.has_failed) == (2, OBJECT_ALARM_ATTEMPTS, True)
         assert alarm_counts(member) == [0, 0, 1]
-        assert (
-            "'refresh' of the object '' (ConnectionError: bank)" in member.status()["warnings"][0]
-        )
+        assert "'refresh' of the object '': ConnectionError: bank" in member.status()["warnings"][0]
         rates.refresh("bank")
         assert (alarm_counts(member), member.status()["warnings"]) == ([1, 0, 0], [])
 
@@ -326,12 +345,6 @@ def test_alarms_ring_once_through_a_failover() -> None:
         next(it for it in members if it.name == leader).stop()
         advance_clock(others := [it for it in members if it.name != leader], HOUR)
         assert sorted(others[0].get().heard()) == sorted(keys)
-
-
-def test_an_alarm_waits_for_the_feature_level(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(level, "founding_level", lambda own, peers: 6)
-    with replicate(Bell) as member, pytest.raises(VersionError, match="needs feature level 7"):
-        member.get().plan("a", 0)
 
 
 def test_check_runs_the_alarms() -> None:

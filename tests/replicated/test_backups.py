@@ -21,7 +21,6 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 from click.testing import CliRunner
-from cluster.releases import FOURTH, release
 from runtime.counter import wait_for
 from support.ports import free_ports
 from support.scale import SEED
@@ -647,15 +646,3 @@ def test_serve_passes_the_file_to_its_member(tmp_path: Path) -> None:
     )
     assert result.returncode == 2
     assert "number of shards from 2 to 1" in result.stderr
-
-
-@pytest.mark.soak
-def test_the_last_release_does_not_restore_objects_as_a_store(tmp_path: Path) -> None:
-    environment = {"PYTHONPATH": str(release(FOURTH, tmp_path / "old")), "RINGLEADER_PURE": "1"}
-    program = [sys.executable, "-m", "ringleader", *restore_arguments(tmp_path)]
-    result = subprocess.run(
-        program, env=environment, capture_output=True, encoding="utf-8", check=False
-    )
-    assert result.returncode == 2
-    assert "has version 3, and this release reads 2" in " ".join(result.stderr.split())
-    assert not (tmp_path / "store").exists()

@@ -6,9 +6,8 @@ import asyncio
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
 from dataclasses import dataclass, field, make_dataclass
 from datetime import datetime
 from pathlib import Path
@@ -37,8 +36,8 @@ from ringleader.replicated import (
     query,
     replicate,
 )
-from ringleader.runtime.datadir import level
 from ringleader.services.objects import jobs, machine, readers, replay, rows
+from ringleader.services.objects.machine import ObjectMachine
 
 #: `Account.wait` and `Account.watch` block until this is set. `STARTS` gets their names.
 RELEASED = threading.Event()
@@ -277,12 +276,12 @@ def test_a_key_holds_across_restarts_until_it_expires(
             with pytest.raises(ArgumentError, match="used for another call"):
                 account.add.with_key("order 1")(6)
             account.note.with_key("order 3")("a", {"text": "a"})
-            assert (account.show()[0], member.get("bob").add.with_key("order 1")(1)) == (-4, 1)
+            assert (account.show()[0], member.get("bob").add.with_key("order 1")(1)) == (6, 1)
             assert member.names() == ["", "bob"]
             with monkeypatch.context() as patch:
                 patch.setattr(rows, "OBJECT_KEY_MS", -1)
                 account.add(4)
-            assert account.add.with_key("order 1")(7) == 7
+            assert account.add.with_key("order 1")(7) == 17
 
 
 def shop(*fields: Any, **more: Any) -> Any:
@@ -467,14 +466,13 @@ def test_an_upgrade_converts_every_object_or_none(
 # --- the end of replay ---------------------------------------------------------------------------
 
 
-def finish_upgrade(member: Member[Any]) -> None:
-    node = member._node
-    assert node.call(lambda: node.runtime.raise_level(level.NEWEST)) == []
-
-
 @pytest.fixture
-def level_5(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(level, "founding_level", lambda own, peers: 5)
+def end_replay(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
+    """Let shards replay, as those do whose logs have stored calls, until the result is called."""
+    has_ended, wants_rows = threading.Event(), ObjectMachine._wants_rows.fget
+    held_back = property(lambda machine: has_ended.is_set() and wants_rows(machine))
+    monkeypatch.setattr(ObjectMachine, "_wants_rows", held_back)
+    return has_ended.set
 
 
 @pytest.mark.ci
@@ -490,7 +488,9 @@ def test_a_new_cluster_never_replays(tmp_path: Path, monkeypatch: pytest.MonkeyP
         assert [replays(member) for member in cluster.members.values()] == [False] * 3
 
 
-def test_a_shard_switches_once_all_its_objects_can_be_saved(tmp_path: Path, level_5: None) -> None:
+def test_a_shard_switches_once_all_its_objects_can_be_saved(
+    tmp_path: Path, end_replay: Any
+) -> None:
     with replicate(Account, directory=tmp_path) as member:
         account = member.get()
         account.note("a", {})
@@ -498,7 +498,7 @@ def test_a_shard_switches_once_all_its_objects_can_be_saved(tmp_path: Path, leve
         for call in (member.names, lambda: account.add.with_key("key")(1)):
             with pytest.raises(VersionError, match="replays its commands"):
                 call()
-        finish_upgrade(member)
+        end_replay()
         wait_for(lambda: "Account.notes" in str(member.status()["warnings"]), "the warning")
         member._service.checkpoints.period_s = 0.0
         account.note("a", {"text": "mended"})
@@ -515,35 +515,27 @@ class Forced(Counter):
 
 @pytest.mark.ci
 def test_a_shard_that_would_become_slow_waits_for_a_choice(
-    tmp_path: Path, level_5: None, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, end_replay: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(replay, "OBJECT_COMPARED_BYTES_MAX", 100)
     with replicate(Counter, directory=tmp_path) as member:
         member.get().note("x" * 100)
-        finish_upgrade(member)
+        end_replay()
         wait_for(lambda: "__replay__" in str(member.status()["warnings"]), "the warning")
         assert (member.get().add(1), replays(member)) == (1, True)
-        replica = member._node.runtime.shards[0]
-        wait_for(lambda: replica.snapshot_index >= replica.machine.converted_index, "the snapshot")
+    refusal = pytest.raises(VersionError, match=r"the object '' is large.*`__replay__ = True`")
+    with refusal, replicate(Counter, directory=tmp_path) as member:
+        member.wait_ready(TIMEOUT_S)
     with replicate(Forced, directory=tmp_path) as member:
         assert member.get().add(1) == 2
         wait_for(lambda: not replays(member), "the switch")
         assert member.get().note("y") == ["x" * 100, "y"]
 
 
-def test_a_class_without_replay_waits_for_the_feature_level(level_5: None) -> None:
-    with replicate(Queue) as member:
-        with pytest.raises(Unavailable, match="needs feature level 6"):
-            member.get(timeout=1).add("a")
-        finish_upgrade(member)
-        assert member.get().add("b") == 1
-
-
-@pytest.mark.parametrize("reached", [5, level.NEWEST])
-def test_commands_in_both_forms_keep_their_order(
-    reached: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(level, "founding_level", lambda own, peers: reached)
+@pytest.mark.parametrize("is_replayed", [True, False])
+def test_commands_in_both_forms_keep_their_order(is_replayed: bool, end_replay: Any) -> None:
+    if not is_replayed:
+        end_replay()
 
     async def together(diary: Any) -> list[int]:
         calls = [diary.write.aio(BERLIN) if at % 2 == 0 else diary.skip.aio() for at in range(6)]
@@ -551,7 +543,7 @@ def test_commands_in_both_forms_keep_their_order(
 
     with replicate(Diary) as member:
         assert asyncio.run(together(member.get())) == [1, 2, 3, 4, 5, 6]
-        assert replays(member) == (reached == 5)
+        assert replays(member) == is_replayed
 
 
 @dataclass
@@ -585,61 +577,32 @@ class Database:
         return self.thread == threading.get_ident()
 
 
-class Willing(Database):
-    __replay__ = False
+class Replayed(Database):
+    __replay__ = True
 
 
 @pytest.mark.ci
-def test_a_class_with_its_own_snapshot_is_replayed_unless_it_opts_out() -> None:
-    with replicate(Database) as member:
+def test_a_class_with_its_own_snapshot_is_replayed_only_if_it_asks() -> None:
+    with replicate(Replayed) as member:
         assert (member.get().is_at_home(), replays(member)) == (True, True)
         assert member.status()["warnings"] == []
-    with replicate(Willing) as member:
+    with replicate(Database) as member:
         member.get().is_at_home()
         assert not replays(member)
 
 
-@dataclass
-class Kept(Account):
-    __replay__ = False
-
-
 @pytest.mark.ci
-@pytest.mark.parametrize(("cls", "count"), [(Account, 3), (Kept, 8)])
-def test_objects_that_are_reset_do_not_pile_up(
-    cls: type[Account], count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(jobs, "OBJECT_DEFAULTS_KEPT", 3)
-    with replicate(cls, directory=tmp_path) as member:
-        for name in "abcdefgh":
-            account = member.get(name)
-            assert (account.add(5), account.add(-5), account.show.local()[0]) == (5, 0, 0)
-        with pytest.warns(RuntimeWarning, match="incomplete") if count < 8 else nullcontext():
-            assert count - 1 <= len(member.names()) <= count
-        assert member.get("h").add(1) == 1
+def test_an_object_that_equals_its_defaults_exists_until_it_is_deleted(tmp_path: Path) -> None:
+    async def fill(member: Any) -> None:
+        for first in range(0, 10_100, 100):
+            await asyncio.gather(*(member.get(str(first + it)).add.aio(0) for it in range(100)))
+
+    with replicate(Account, directory=tmp_path, shards=1) as member:
+        asyncio.run(fill(member))
+        assert (member.delete("7"), len(member.names())) == (True, 10_099)
     with replicate(Account2, directory=tmp_path) as member:
-        if cls is Account:  # the dropped accounts would get 100 credits
-            with pytest.raises(RemoteError, match="has dropped objects"):
-                member.upgrade()
-        else:
-            member.upgrade()
-        assert member.get("g").show()[0] == 0
-
-
-def test_a_class_can_keep_its_objects(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(jobs, "OBJECT_DEFAULTS_KEPT", 3)
-
-    def account(credits: int) -> Any:
-        namespace = {"__keep_objects__": True}
-        fields = [("credits", int, credits)]
-        return make_dataclass("Account", fields, bases=(Account,), namespace=namespace)
-
-    with replicate(account(0), directory=tmp_path) as member:
-        for name in "abcdefgh":
-            member.get(name).add(0)
-        assert member.names() == [*"abcdefgh"]
-    with replicate(account(3), directory=tmp_path) as member:
-        assert [member.get(name).show()[0] for name in "hi"] == [0, 3]
+        member.upgrade()
+        assert member.get("10099").show()[0] == 0
 
 
 @pytest.mark.parametrize(

@@ -245,9 +245,9 @@ class NotReplayed(Faulty):
 
 @pytest.mark.ci
 def test_without_replay_only_a_value_that_would_be_lost_is_a_mistake() -> None:
-    harmless = calling("store_clock", "return_random", "use_set_order", "int_as_float", "count")
-    with pytest.warns(CheckWarning, match=r"query NotReplayed\.count.* changes the field `number`"):
-        check(NotReplayed, harmless, **QUICK)
+    harmless = calling("store_clock", "return_random", "use_set_order", "int_as_float")
+    check(NotReplayed, harmless, **QUICK)
+    assert "changes the field `number`" in failure(NotReplayed, calling("count"))
     assert "NotReplayed.groups['all'] is the same list" in failure(
         NotReplayed, calling("share_list")
     )

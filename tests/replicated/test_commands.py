@@ -13,7 +13,6 @@ from click.testing import CliRunner, Result
 from replicated.counter_nodes import add, node_of, running
 from runtime.counter import CounterService, wait_for
 
-from ringleader._internal import features
 from ringleader.cli import main
 from ringleader.cli.app import app
 from ringleader.errors import IdentityError
@@ -47,16 +46,12 @@ def test_secret_needs_no_click(
 
 
 @pytest.mark.ci
-def test_status_and_upgrade_need_only_the_peer_port(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_status_and_upgrade_need_only_the_peer_port(tmp_path: Path) -> None:
     at = ("--dir", tmp_path / "a")
-    monkeypatch.setattr(level, "founding_level", lambda own, peers: features.MAPPED)
     with running(tmp_path, "ab") as cluster:
         cluster.wait_for_map()
         seen = json.loads(run("status", *at, "--check", "--wait", 30, "--json").stdout)
         assert [(it["name"], it["ready"]) for it in seen["nodes"]] == [("a", True), ("b", True)]
-        assert "use --finish" in run("cluster", "upgrade", *at, code=1).stdout
         assert "is active on all nodes" in run("cluster", "upgrade", *at, "--finish").stdout
         assert cluster.nodes["b"].runtime.level.active == level.NEWEST
         for command in (["serve"], ["bench"]):

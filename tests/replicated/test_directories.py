@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import FOURTH, release
 from replicated.members import Cluster, running
 from runtime.counter import TIMEOUT_S, wait_for
-from support.ports import free_ports
 
 from ringleader.errors import IdentityError, RingleaderError
 from ringleader.replicated import Unavailable, new_secret
-from ringleader.runtime.datadir.level import NEWEST
 
 pytestmark = pytest.mark.soak
 
@@ -131,38 +126,3 @@ def test_a_directory_in_use_keeps_its_certificates(tmp_path: Path) -> None:
         with pytest.raises(IdentityError, match="belongs to me='a'"):
             second.start("b", listed="ab", directory=tmp_path / "a")
         assert files(tmp_path / "a" / "certificates") == before
-
-
-def test_the_last_release_is_neither_a_member_nor_a_peer(tmp_path: Path) -> None:
-    environment = {"PYTHONPATH": str(release(FOURTH, tmp_path / "old")), "RINGLEADER_PURE": "1"}
-    serve = [sys.executable, "-m", "ringleader", "serve"]
-    with running(tmp_path, "ab", secret=None) as cluster:
-        count_to_115(cluster)
-        ports, text = iter(free_ports(4)), 'name = "default"\nshards = 1\nreplicas = 2\n'
-        for name in "ab":
-            text += f'[[nodes]]\nname = "{name}"\nhost = "127.0.0.1"\nport = {next(ports)}\n'
-            text += f"http_port = {next(ports)}\n"
-            text += f"peer_port = {cluster.addresses[name].rpartition(':')[2]}\n"
-        (tmp_path / "cluster.toml").write_text(text, "utf-8")
-        with_file = [*serve, f"--config={tmp_path / 'cluster.toml'}", "--node=b"]
-        before = files(tmp_path / "b")
-        for line in (serve, with_file, [*with_file, "--refetch"]):
-            done = subprocess.run(
-                [*line, f"--dir={tmp_path / 'b'}"],
-                env=environment,
-                capture_output=True,
-                encoding="utf-8",
-                timeout=TIMEOUT_S,
-            )
-            assert done.returncode == 2
-            assert f"level {NEWEST}" in done.stderr or "objects/default" in done.stderr
-            assert files(tmp_path / "b") == before
-
-        peers = cluster.start("a")._node.runtime.peers
-        with subprocess.Popen([*with_file, f"--dir={tmp_path / 'store'}"], env=environment) as old:
-            try:
-                wait_for(lambda: sum(peers.refused.values()), "the refusal")
-                assert_refuses(cluster, "a", "cannot reach b .*refused")
-            finally:
-                old.kill()
-        assert cluster.start("b").get(timeout=TIMEOUT_S).add(15) == 130

@@ -66,7 +66,8 @@ def test_the_status_names_a_costly_field_until_it_is_a_table(tmp_path: Path, cou
                 1000,
             )
             found = " ".join(it for it in member.status()["warnings"] if "Table" in it)
-            assert (f"Jobs.jobs of the object 'large' has {count} items" in found) == (cls is Jobs)
+            assert (f"Jobs.jobs of an object has {count} items" in found) == (cls is Jobs)
+            assert ("(the object 'large')" in found) == (cls is Jobs)
             assert (" ms on it: keep that data in a Table" in found) == (cls is Jobs)
             if tries == 3:
                 member.delete("large")

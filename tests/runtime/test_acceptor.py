@@ -17,7 +17,9 @@ async def accepted_in_turns(wanted_counts):
         counts[-1] += 1
         sock.close()
 
-    acceptor = Acceptor(take, lambda: counts[-1] < wanted_counts[len(counts) - 1])
+    acceptor = Acceptor(
+        take, lambda: counts[-1] < wanted_counts[len(counts) - 1], lambda sock: False
+    )
     await acceptor.listen("127.0.0.1", 0, 128)
     with contextlib.closing(acceptor), contextlib.ExitStack() as stack:
         (listener,) = acceptor.sockets

@@ -17,11 +17,10 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 from click.testing import CliRunner, Result
-from cluster import directories
+from cluster import archives
 from msgspec.structs import replace
 from support.ports import free_ports
 
-from ringleader._internal import features
 from ringleader.cli.app import app
 from ringleader.errors import IdentityError
 from ringleader.node import serve
@@ -32,6 +31,7 @@ from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import addresses, checksummed, identity
 from ringleader.runtime.datadir.addresses import AddressRecord
+from ringleader.runtime.datadir.level import OLDEST
 from ringleader.runtime.lifecycle import address_change
 from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.membership.admin_server import AdminServer
@@ -77,12 +77,12 @@ class Grown:
         self.directory = directory = self.config.directory("n1")
         self.config.check_identity(directory, "n1")
         disk = bytes.fromhex(identity.update(directory, {identity.STATE: None})[identity.DISK])
-        identity.level(directory).raise_to(features.MAPPED)
         joined = cluster_map.NodeDescriptor(
             "n2", host="127.0.0.1", peer_port=n2.getsockname()[1], disk="ab" * 16
         )
         self.map = replace(
-            bootstrap.completed(bootstrap.initial_map(self.config), {"n1": disk}, KEY), epoch=1
+            bootstrap.completed(bootstrap.initial_map(self.config), {"n1": disk}, KEY, OLDEST),
+            epoch=1,
         )
         self.map = self.map.with_nodes(joined)
         map_file.write(directory, AgentState(self.map))
@@ -374,7 +374,9 @@ def contents(folder: Path) -> dict[Path, bytes]:
 def staging(tmp_path: Path) -> tuple[ClusterConfig, int]:
     """A cluster file of two nodes, with copies of three others.  Also the number of their keys."""
     config = file(tmp_path, "eu-1", "stage-2")
-    keys = directories.unpack("first-raft", Path(config.data_dir))
+    store = archives.unpack(1, "raft", tmp_path / "archive") / "store"
+    shutil.copytree(store, config.data_dir, dirs_exist_ok=True)
+    keys = json.loads((store / "expected.json").read_text("utf-8"))
     for name in ("eu-1", "eu-3"):
         admin.write_key(config.directory(name), KEY, [("127.0.0.1", 1)], Tls())
     return config, len(keys)

@@ -14,13 +14,12 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from ringleader._internal import features
 from ringleader.limits import CELL_GROUP
 from ringleader.node.node import Node
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.datadir import disks, identity, level, permit, prior_cluster
-from ringleader.runtime.datadir.refetch import record_lost_directory
+from ringleader.runtime.datadir import disks, identity, permit, prior_cluster
+from ringleader.runtime.datadir.level import OLDEST
 from ringleader.runtime.membership.map import bootstrap, map_file
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.effective import config_at_start
@@ -33,7 +32,8 @@ def file(count: int, replicas: int = 1, **more: object) -> ClusterConfig:
 
 def map_of(config: ClusterConfig, disk: bytes, epoch: int) -> ClusterMap:
     return replace(
-        bootstrap.completed(bootstrap.initial_map(config), {"n1": disk}, b"key"), epoch=epoch
+        bootstrap.completed(bootstrap.initial_map(config), {"n1": disk}, b"key", OLDEST),
+        epoch=epoch,
     )
 
 
@@ -98,7 +98,6 @@ def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: 
     config = file(3)
     config.check_identity(tmp_path, "n1")
     identity.update(tmp_path, {identity.STATE: disks.LOST})
-    identity.level(tmp_path).raise_to(features.MAPPED)
 
     async def test() -> None:
         async with life(config, tmp_path) as node:  # it ends before it has saved the map
@@ -123,21 +122,6 @@ def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: 
 def make_member(config: ClusterConfig, directory: Path) -> None:
     config.check_identity(directory, "n1")
     identity.update(directory, {identity.STATE: None})
-    identity.level(directory).raise_to(level.NEWEST)
-
-
-def test_a_rejoin_goes_on_although_the_level_has_risen(tmp_path: Path) -> None:
-    config = file(3, replicas=3)
-    make_member(config, tmp_path)
-    record_lost_directory(tmp_path, [0])
-
-    async def test() -> None:
-        async with life(config, tmp_path) as node:
-            (rejoin,) = node.agent_host._rejoins
-            rejoin.start_replica()
-            assert 0 in node.registry.running
-
-    asyncio.run(test())
 
 
 @pytest.mark.parametrize("is_known", [True, False])

@@ -20,7 +20,7 @@ class Leader:
     """Node a, which leads one shard on a, b and c."""
 
     def __init__(self, node_limit: int = 0, database_limit: int = 0) -> None:
-        self.group = NodeGroup(level=5)
+        self.group = NodeGroup()
         self.replica = self.group.lead("a")
         self.abouts: dict[str, About | None] = dict.fromkeys("bcd", About())
         self.silent: set[str] = set()
@@ -28,7 +28,7 @@ class Leader:
         self.resident_bytes = 0
         self.logged: list[str] = []
         peers: Any = SimpleNamespace(name="a", abouts=lambda: self.abouts)
-        peers.hello = SimpleNamespace(memory=0)
+        peers.hello = SimpleNamespace(memory=0, is_crowded=False)
         peers.silent = self.silent.__contains__
         peers.announce = lambda: self.announced.append(peers.hello.memory)
         spec = SimpleNamespace(number=0, database=1, replicas="abc", memory_bytes=database_limit)

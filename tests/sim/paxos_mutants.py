@@ -349,8 +349,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "            result = quorum.vote(self._answers)\n",
-                "            result = quorum.vote(self._answers)\n"
+                "            result = quorum.vote(answers)\n",
+                "            result = quorum.vote(answers)\n"
                 "            if sum(self._answers.values()) * 2 >= len(quorum.voters) - 1:\n"
                 '                result = "won"\n',
             ),

@@ -234,7 +234,7 @@ class TestCommand:
             (("--only", "3"), "need --seed"),
             (("--seed", "1", "--only", "x"), "use for example 3,17,40"),
             (("--seed", "1", "--only", "0"), "has number 1"),
-            (("--seed", "1", "--until", "soon"), "use for example 12.5s"),
+            (("--seed", "1", "--until", "soon"), "is not a time such as"),
             (("--duration", "0"), "the minimum is 1us"),
             (("--seed", "1", "--profile", "lan-3", "--nodes", "9"), "has 1 to 3"),
         ],

@@ -267,6 +267,59 @@ def test_an_opening_costs_the_same_each_time(tmp_path, monkeypatch):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /proc")
+@pytest.mark.parametrize("change", ["compact", "truncate"])
+def test_dropped_entries_give_their_memory_back(tmp_path, monkeypatch, change):
+    monkeypatch.setattr(durable_log, "DURABLE_LOG_KEPT_BYTES", 2**16)
+    rows = np.arange(2**16).reshape(-1, 64)
+    with DurableLog(tmp_path) as log:
+        log.append(1, rows)
+        view = log.rows(rows.dtype)
+        getattr(log, change)(1022 if change == "compact" else 3)
+        assert log._log.nbytes < 2**16
+        log.append(2, rows[:1])
+        kept = rows[-2:] if change == "compact" else rows[:2]
+        assert (log.rows(rows.dtype) == [*kept, rows[0]]).all()
+        assert (view == rows).all()
+        expected = content(log)
+    assert reopened(tmp_path) == expected
+
+
+def test_only_a_large_append_takes_another_thread(tmp_path, monkeypatch):
+    waits, wait_readable = [], descriptors.wait_readable
+    with DurableLog(tmp_path) as log:
+        log.append(1, [b"first"])
+        monkeypatch.setattr(
+            descriptors, "wait_readable", lambda *it: waits.append(it) or wait_readable(*it)
+        )
+        for _ in range(20):
+            log.append(1, [b"small"])
+        assert not waits
+        log.append(1, [bytes(2**18)])
+        assert waits
+
+
+@pytest.mark.ci
+def test_other_greenlets_run_during_a_sync(tmp_path):
+    pytest.importorskip("gevent")
+    program = """if True:
+        from gevent import monkey, sleep, spawn
+        monkey.patch_all()
+        import sys
+        from ringleader.storage import DurableLog
+        turns = []
+        def other():
+            while True:
+                turns.append(sleep(0))
+        with DurableLog(sys.argv[1]) as log:
+            log.append(1, [b"first"])
+            spawn(other)
+            for _ in range(20):
+                log.append(1, [b"small"])
+            assert turns
+    """
+    subprocess.run([sys.executable, "-c", program, tmp_path], check=True, timeout=60)
+
+
 def test_a_closed_log_has_no_file_open(tmp_path, small):
     for base in 1, 2, 2:
         with DurableLog(tmp_path) as log:

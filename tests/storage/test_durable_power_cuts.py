@@ -65,6 +65,7 @@ def test_a_crash_leaves_all_of_a_change_or_nothing(machine):
     machine.stop()
     log.close()
     assert {"append", "compact"} <= crashes
+    assert machine.runs
 
 
 @pytest.mark.ci

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-from pathlib import Path
 from random import Random
 
 import pytest
-from cluster.releases import FIRST, release
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -707,52 +702,3 @@ def test_a_torn_record_of_it_has_a_witness_like_any_other() -> None:
     size = wal.written_bytes
     wal.mark()
     assert wal.written_bytes == size + record.HEADER_BYTES
-
-
-READ_BY_AN_EARLIER_RELEASE = """
-import sys
-from ringleader.consensus.log import Block
-from ringleader.consensus.ready import Ready
-from ringleader.storage.directory import Directory
-from ringleader.storage.record import LogIdentity
-from ringleader.storage.wal import Wal
-
-disk = Directory(sys.argv[1])
-wal = Wal(disk, LogIdentity("orchard", "eu-1", incarnation=1, layout="raft, 4 shards"))
-wal.load()
-found = wal.group(1).load()
-print(found.hard_state, found.log.last)
-ready = Ready(1)
-ready.block = Block.pack(2, 1, [b"of the first release"])
-done = []
-wal.group(1).write(ready, done.append)
-while not done:
-    disk.wait(1.0)
-disk.close()
-"""
-
-
-@pytest.mark.ci
-def test_the_first_release_passes_over_it(tmp_path: Path) -> None:
-    """A node may be put back to it; what it writes says nothing of the founding."""
-    code = release(FIRST, tmp_path / "code")
-    disk = MemoryDisk()
-    wal = opened(disk)
-    wal.group(1).write(founded(1, 1, 2, 3), lambda _: None)
-    wal.group(1).write(entries(1, b"of this one"), lambda _: None)
-    folder = tmp_path / "log"
-    folder.mkdir()
-    for name, data in disk.contents.items():
-        (folder / name).write_bytes(data)
-    done = subprocess.run(
-        [sys.executable, "-c", READ_BY_AN_EARLIER_RELEASE, str(folder)],
-        env=os.environ | {"PYTHONPATH": str(code), "RINGLEADER_PURE": "1"},
-        capture_output=True,
-        encoding="utf-8",
-        check=False,
-    )
-    assert done.returncode == 0, done.stderr
-    assert done.stdout == "HardState(term=1, vote=1, commit=0) 1\n"
-    contents = {path.name: path.read_bytes() for path in folder.iterdir() if path.suffix == ".log"}
-    wal = opened(MemoryDisk(contents))
-    assert wal.group(1).load().log.last == 2

@@ -22,6 +22,7 @@ PACKAGES = {
     "cc": "gcc",
     "chromedriver": "chromium-driver",
     "chromium": "chromium",
+    "cron": "cron",
     "docker-compose": "docker-compose",  # it must be version 2 or newer, as from Debian 13 on
     "fish": "fish",
     "git": "git",
@@ -40,6 +41,7 @@ PACKAGES = {
     "npm": "npm",
     "nsenter": "util-linux",
     "openssl": "openssl",
+    "pgbouncer": "pgbouncer",
     "prometheus": "prometheus",
     "promtool": "prometheus",
     "redis-benchmark": "redis-tools",

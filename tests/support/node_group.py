@@ -14,7 +14,6 @@ from ringleader.consensus.paxos import Config as PaxosConfig
 from ringleader.consensus.paxos import MultiPaxos
 from ringleader.consensus.raft import Config, Raft
 from ringleader.runtime.base.scheduler import Scheduler
-from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.peers.calls import Responder
@@ -24,6 +23,7 @@ from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.commands import find
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.redis.replication_waits import ReplicationWaits
+from ringleader.sim.scenarios.store.replica import UnchainedStore
 from ringleader.storage.memory import MemoryStorage
 
 NAMES = ("a", "b", "c")
@@ -113,16 +113,17 @@ class Node:
             self.time,
             1.0,
             Scheduler(),
-            Level(group.level),
             os.urandom,
             self.flush_at_once,
         )
+        if group.is_plain:
+            self.router.needs_id = lambda command, number: False
         self.waits = ReplicationWaits(self.router)
         self.shards = [self._shard(number) for number, names in enumerate(hosts) if name in names]
         self.origin = Origin(0.5)
 
     def _shard(self, number: int) -> Replica:
-        store = Store(lambda: self.group.level)
+        store = UnchainedStore() if self.group.is_plain else Store()
         members, seed = self.group.hosts[number], ord(self.name)
         core: Raft | MultiPaxos
         if self.group.consensus == "raft":
@@ -237,10 +238,10 @@ class _Transport:
 class NodeGroup:
     """Nodes "a", "b", "c"; `hosts` names the replicas of each shard."""
 
-    def __init__(
-        self, hosts: Sequence[Sequence[str]] = (NAMES,), consensus: str = "raft", level: int = 1
-    ) -> None:
-        self.level = level
+    #: Whether writes get no request ids and batches no links, as in a service without those.
+    is_plain = False
+
+    def __init__(self, hosts: Sequence[Sequence[str]] = (NAMES,), consensus: str = "raft") -> None:
         self.hosts = hosts
         self.consensus = consensus
         self.messages: list[tuple[int, Any]] = []

@@ -88,11 +88,23 @@ class Shop2(Shop):
         return self.limit - self.total
 
 
+class Replaying(ObjectMachine):
+    """Replays until `has_switched`, as a shard does whose log has stored calls."""
+
+    def __init__(self, catalog, has_switched=lambda: False, **settings):
+        super().__init__(catalog, **settings)
+        self.has_switched = has_switched
+
+    @property
+    def _wants_rows(self) -> bool:
+        return self.has_switched() and super()._wants_rows
+
+
 class Shard:
     """Replays each entry on all machines at once. The first machine leads."""
 
     def __init__(self, *classes: type, **settings: Any) -> None:
-        self.machines = [ObjectMachine(Catalog(cls), **settings) for cls in classes]
+        self.machines = [Replaying(Catalog(cls), **settings) for cls in classes]
         self.leader = self.machines[0]
         self.leader.answering = True
         self.session = ClientSession(count(7).__next__, retry_s=0)
@@ -133,7 +145,7 @@ class Shard:
 
 def restored(machine: ObjectMachine, data: bytes | None = None) -> ObjectMachine:
     """Return a new machine with this one's schema, restored from `data` or from its snapshot."""
-    other = ObjectMachine(machine.catalog)
+    other = Replaying(machine.catalog)
     other.restore(BytesSource(machine.snapshot() if data is None else data))
     return other
 

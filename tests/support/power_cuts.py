@@ -30,9 +30,12 @@ class Machine:
         self._files, self._durable = {}, {}
         self._listings = [{}]
         self._left = None
+        #: The jobs that were done on their caller's thread.
+        self.runs = 0
         monkeypatch.setattr(descriptors, "sync", self.sync)
         monkeypatch.setattr(descriptors, "wait_readable", lambda fd, seconds=None: True)
         monkeypatch.setattr(writer, "Writer", lambda lanes=1: Worker(self, lanes))
+        monkeypatch.setattr(descriptors, "is_waiting_cooperative", lambda: random.random() < 0.3)
         # A flag without an effect lets direct writes run on any file system.
         monkeypatch.setattr(directory, "_DIRECT", os.O_NOCTTY * (random.random() < 0.7))
         monkeypatch.setattr(descriptors, "bypass_cache", lambda fd: None)
@@ -137,22 +140,29 @@ class Worker:
         return sum(map(len, self._lanes))
 
     def submit(self, token, fd, offset, buffers, flush=writer.DATA, lane=0, then=None):
-        data = b"".join(buffers)
-        if flush & writer.DIRECT:
-            assert offset % writer.BLOCK_BYTES == 0
-            data += bytes(-len(data) % writer.BLOCK_BYTES)
-        self._lanes[lane].append((token, fd, offset, data, flush & ~writer.DIRECT, then))
+        self._lanes[lane].append((token, fd, offset, b"".join(buffers), flush, then))
 
     def poll(self):
         lane = self._machine.random.choice([*filter(None, self._lanes)])
         token, fd, offset, data, flush, then = lane.popleft()
+        self._do(fd, offset, data, flush, then)
+        return [(token, 0, 0)]
+
+    def run(self, fd, offset, buffers, flush, then):
+        self._machine.runs += 1
+        self._do(fd, offset, b"".join(buffers), flush, then)
+        return 0, 0
+
+    def _do(self, fd, offset, data, flush, then):
+        if flush & writer.DIRECT:
+            assert offset % writer.BLOCK_BYTES == 0
+            data += bytes(-len(data) % writer.BLOCK_BYTES)
         if data:
             os.pwrite(fd, data, offset)
-        if flush != writer.NONE:
+        if flush & ~writer.DIRECT != writer.NONE:
             self._machine.sync(fd)
         if then is not None:
             os.pwrite(then[0], then[1], 0)
-        return [(token, 0, 0)]
 
     def close(self):
         while self.pending and not self._machine.is_down:

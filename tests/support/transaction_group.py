@@ -34,7 +34,7 @@ class TransactionGroup(NodeGroup):
         self, consensus: str = "raft", hosts: Any = (NAMES,) * 3, leaders: str = "abc"
     ) -> None:
         self.coordinators: dict[str, Coordinator] = {}
-        super().__init__(hosts, consensus, level=5)
+        super().__init__(hosts, consensus)
         for number, name in enumerate(leaders):
             self.lead(name, number)
         for name, node in self.nodes.items():

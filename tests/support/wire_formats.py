@@ -99,8 +99,6 @@ JSON: dict[str, Any] = {
     "backup manifest": backup_file.Manifest,
     "restored groups": restored.RestoredGroups,
     "backup policies": download._WithPolicies,
-    "backup pauses": download._WithPauses,
-    "backup freezes": download._WithFreezes,
     "cluster outline": outline.Outline,
     "node status": console_gather.StatusSample,
     "node history": console_history.NodeHistory,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import random
-import warnings
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -14,7 +13,6 @@ import numpy as np
 from ringleader import Node, hashing, placement
 from ringleader.placement import ketama
 
-warnings.simplefilter("ignore", placement.IntKeyWarning)
 draw = random.Random(1)
 #: Every length at which a hash changes its way, and bytes that are negative as a signed char.
 BYTES = [draw.randbytes(size) for size in [*range(1100), 4096, 70_000]]
@@ -56,8 +54,10 @@ def answers(make: Callable[[Any], Any]) -> Iterator[object]:
             continue
         yield locator.to_bytes()
         yield [locator[key] for key in BYTES]
+        if locator._int_key is not None:
+            locator.int_keys = "bytes"
         yield [locator.lookup(column).tolist() for column in COLUMNS]
-        yield locator.lookup_replicas(TEXTS, 3).tolist()
+        yield locator.lookup_replicas(TEXTS, placement.Replicas(3, "node")).tolist()
 
 
 def show(name: str, values: object) -> None:

@@ -14,8 +14,10 @@ NODES = [Node(f"{dc}-{number}", dc=dc) for number in (1, 2, 3) for dc in ("eu", 
 OLD, NEW, REST = (HashRing(nodes, vnodes=4) for nodes in (NODES[:4], NODES, NODES[2:]))
 PLANS = {
     "owners": lambda: OLD.diff(NEW).plan(),
-    "policy": lambda: OLD.diff(NEW, Replicas({"eu": 2, "us": 1})).plan(max_concurrent_per_node=2),
-    "down": lambda: OLD.diff(REST, 2, down=["eu-1", "us-1"]).plan(),
+    "policy": lambda: OLD.diff(NEW, Replicas({"eu": 2, "us": 1}, "node")).plan(
+        max_concurrent_per_node=2
+    ),
+    "down": lambda: OLD.diff(REST, Replicas(2, "node"), down=["eu-1", "us-1"]).plan(),
 }
 
 

@@ -14,7 +14,6 @@ from bench.cluster.machine import resident_bytes
 from bench.cluster.stores.service import Client, Service
 from bench.cluster.stores.zookeeper import mode_of
 from bench.support.cases import SMALL
-from ringleader.node.local import SHARDS
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import load_config
 
@@ -43,7 +42,7 @@ class Ringleader(Service):
     def __init__(
         self,
         name: str = "ringleader",
-        shards: int = SHARDS,
+        shards: int = 1,
         dcs: dict[str, int] | None = None,
         **more: object,
     ) -> None:

@@ -45,11 +45,11 @@ app.kubernetes.io/name: {{ include "ringleader.name" $ }}-size-check
 {{- end }}
 
 {{/*
-The number of shards of a cluster that was installed with more than three pods, or nothing.
+The number of shards that the chart chose for an existing cluster, or nothing.
 
-Only three pods create the cluster, and would choose one shard. The number must not follow a later
-`size`, or scaling would restart all pods. So the StatefulSet keeps it in an annotation. A render
-cannot read that, and gets no number; secret.yaml says how `lookup` tells a render from a cluster.
+Only three pods create the cluster, and choose one shard. So an installation with more must name its
+number. The StatefulSet of an earlier chart has it in an annotation, and a change would restart all
+pods. secret.yaml says how `lookup` tells a render from a cluster.
 */}}
 {{- define "ringleader.shards" -}}
 {{- $isChosen := or .Values.restore (hasKey (.Values.env | default dict) "RINGLEADER_SHARDS") }}
@@ -58,7 +58,7 @@ cannot read that, and gets no number; secret.yaml says how `lookup` tells a rend
 {{- if $found }}
 {{- dig "metadata" "annotations" "ringleader/shards" "" $found }}
 {{- else if and (gt (int .Values.size) 3) (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}
-{{- .Values.size }}
+{{- fail (printf "env.RINGLEADER_SHARDS is missing. With 1, only 3 of the %[1]d pods hold database 0, and it can be split later. With %[1]d, all do, and shards cannot be merged. But with several shards, MGET is not atomic, a pipeline is not ordered, and no pop is redelivered in database 0" (int .Values.size)) }}
 {{- end }}
 {{- end }}
 {{- end }}

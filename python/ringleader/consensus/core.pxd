@@ -175,6 +175,7 @@ cdef class CoreBase:
     cdef _on_abstention(self)
     cdef _step_repair(self, message)
     cdef bint _knows_voter(self, node) except -1
+    cdef _trusted(self, ballots, voters)
     cdef bint _all_others_abstain(self, voters, voted, int64_t term, bint pre) except -1
     cdef _suspend(self, CoreProgress peer)
     cdef _on_loss(self, CoreProgress peer)

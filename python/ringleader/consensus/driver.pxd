@@ -69,7 +69,8 @@ cdef class Driver:
     cdef object _stopwatch_s
     cdef public double replay_s, snapshot_s
     cdef object _costly, _leader, _on_leader, _notices
-    cdef bint _pumping
+    cdef bint _pumping, _is_pump_due
+    cdef object _soon
     cdef int64_t _unwritten
     cdef object _on_durable
     cdef bint _saving
@@ -82,7 +83,7 @@ cdef class Driver:
     cdef int64_t _applied_term
     cdef bint _terms_stay
     cdef object _pacer
-    cdef public object _slicer
+    cdef object _slicer
     cdef bint _resumes
     cdef int64_t _apply_until
     cdef object _feed
@@ -97,13 +98,17 @@ cdef class Driver:
     cpdef wake(self)
     cpdef receive(self, message)
     cpdef receive_all(self, messages)
-    @cython.locals(proposal=_Proposal, is_typed=bint)
+    @cython.locals(proposal=_Proposal, is_typed=bint, gathers=bint)
     cpdef propose(self, commands, done)
     cpdef bint reads_now(self)
     @cython.final
     cdef _step(self, message)
     @cython.locals(since=int64_t, applied=int64_t, payloads=int64_t)
     cpdef pump(self)
+    @cython.final
+    cdef bint _has_requests(self) except -1
+    @cython.final
+    cdef _pump_or_gather(self, bint gathers)
     @cython.final
     cdef _announce(self)
     @cython.final

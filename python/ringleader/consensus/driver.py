@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Protocol, cast
 
+from ringleader.consensus._slices import Slicer
 from ringleader.consensus.core import CoreBase
 from ringleader.consensus.interface import Core as Core
 from ringleader.consensus.interface import Results, check_recovered
@@ -30,6 +31,7 @@ from ringleader.consensus.interface import StateMachine as StateMachine
 from ringleader.consensus.interface import Transport as Transport
 from ringleader.consensus.log import ENTRY_BYTES, Block, Commands, Entries, Log, replica_log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
+from ringleader.consensus.message import Propose, ReadRequest
 from ringleader.consensus.notices import Notices, check_callback
 from ringleader.consensus.pacing import CutFeed, PacedMachine, PacedStorage, Pacer, _defines, paced
 from ringleader.consensus.ready import (
@@ -280,6 +282,8 @@ class Driver:
         keep_entries: int = 1024,
         patience_ticks: int = 50,
         pacer: Pacer | None = None,
+        slicer: Slicer | None = None,
+        soon: Callable[[Callable[[], None]], object] | None = None,
         on_leader: Callable[[NodeId | None], object] | None = None,
         on_members: Callable[[Membership], object] | None = None,
         strict_callbacks: bool = False,
@@ -319,6 +323,9 @@ class Driver:
         #: None until somebody waits for news of the members, so that other drivers look for none.
         self._notices = None if on_members is None else Notices(on_members)
         self._pumping = False
+        #: Runs a call after the requests that are due now. With it, they share one `Ready`.
+        self._soon = soon
+        self._is_pump_due = False
         self._unwritten = 0
         #: `_durable`, bound once. `_fail` ends this cycle of references.
         self._on_durable: Callable[[Ready], None] = self._durable
@@ -338,8 +345,8 @@ class Driver:
         self._resumes = False
         #: With a pacer: the last entry that the core has handed over for applying.
         self._apply_until = 0
-        #: A `Slicer` that chooses the slices, or None if they are fixed. `AsyncDriver` sets it.
-        self._slicer: Any = None
+        #: What chooses the slices of a backlog, or None if they are fixed.
+        self._slicer = slicer
         self._feed: CutFeed | None = None
         #: The rest of the restore of `_held[0].snapshot`.
         self._slices: Iterator[None] | None = None
@@ -368,9 +375,11 @@ class Driver:
     @property
     def is_idle(self) -> bool:
         """Whether no request, write or slice of work is pending."""
-        asked = self._proposals.count or self._tickets or self._reads or self._reads_ready
         changes = self._notices is not None and self._notices.changes
-        return not (asked or changes or self._unwritten or self._resumes)
+        return not (self._has_requests() or changes or self._unwritten or self._resumes)
+
+    def _has_requests(self) -> bool:
+        return bool(self._proposals.count or self._tickets or self._reads or self._reads_ready)
 
     def close(self) -> None:
         """Stop for good, as after a failure. Pending proposals end as unknown, reads as refused."""
@@ -413,7 +422,7 @@ class Driver:
         self.wake()
         if self._pacer is None or not self._postpones(message):
             self._step(message)
-        self.pump()
+        self._pump_or_gather(self._soon is not None and isinstance(message, (Propose, ReadRequest)))
 
     def receive_all(self, messages: Sequence[Any]) -> None:
         """Process several messages, and batch the resulting writes and replies. With leases, report
@@ -452,6 +461,7 @@ class Driver:
             self._tell(done, Outcome("refused"))
             return
         is_typed = self.core is self._typed
+        gathers = self._soon is not None and self._has_requests()
         proposal = _new_proposal(
             len(commands), done, self._typed.now if is_typed else self.core.now
         )
@@ -470,7 +480,7 @@ class Driver:
             return
         else:
             self._expect(proposal)
-        self.pump()
+        self._pump_or_gather(gathers)
 
     def read(self, done: Done) -> None:
         """Request a linearizable read. When `done` gets "applied", read the state machine. With
@@ -479,6 +489,7 @@ class Driver:
         if self.failed is not None or len(self._reads) >= DRIVER_PENDING_MAX:
             self._tell(done, Outcome("refused"))
             return
+        gathers = self._soon is not None and self._has_requests()
         self._sequence += 1
         # The seed keeps a reply from before a restart from matching a new read.
         context = f"{self.core.seed}:{self._sequence}".encode()
@@ -489,7 +500,7 @@ class Driver:
             del self._reads[context]
             self._tell(done, Outcome("refused", leader=self.core.leader))
             return
-        self.pump()
+        self._pump_or_gather(gathers)
 
     def reads_now(self) -> bool:
         """Whether a local read is linearizable now: this node holds a lease and has applied all
@@ -546,6 +557,18 @@ class Driver:
             if payloads + ENTRY_BYTES * (applied - since) > self.snapshot_bytes:
                 self.take_snapshot()
         self._announce()
+
+    def _pump_or_gather(self, gathers: bool) -> None:
+        """Pump after a request. If it is one of several, wait for the others that are due now."""
+        if not gathers:
+            self.pump()
+        elif not self._is_pump_due and self._soon is not None:
+            self._soon(self._pump_gathered)
+            self._is_pump_due = True
+
+    def _pump_gathered(self) -> None:
+        self._is_pump_due = False
+        self.pump()
 
     def _announce(self) -> None:
         """Give the notices that are due. Each is chosen after the last has returned, because a
@@ -792,7 +815,7 @@ class Driver:
             self._sequence += 1
             heapq.heappush(self._reads_ready, (read.index, self._sequence, asked, done))
 
-    def _restart_timeouts(self) -> None:
+    def restart_timeouts(self) -> None:
         """Let no proposal or read time out during the next `patience_ticks`."""
         self._timeouts_due = self.core.now + self.patience_ticks
 

@@ -14,10 +14,10 @@ cdef class Timers:
     cdef readonly int64_t reply_timeout
     cdef readonly int64_t quorum_timeout
     cdef int64_t _extended_for
-    cdef readonly int election_ticks
-    cdef int _heartbeat_ticks
-    cdef int _jitter
-    cdef int _multiple
+    # A node may have 10,000 groups, so these five share two words.
+    cdef int _excused, _jitter
+    cdef readonly short election_ticks
+    cdef short _heartbeat_ticks, _multiple
     cdef tuple _slack
 
     cpdef void stop(self) noexcept

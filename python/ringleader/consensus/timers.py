@@ -29,6 +29,8 @@ from ringleader.errors import MisuseError
 ELECTION = "election"
 REPLY = "reply"
 QUORUM = "quorum"
+#: `Timers._excused` is an `int` of C.
+_EXCUSED_MAX = 2**31 - 1
 
 
 class Reason(NamedTuple):
@@ -65,6 +67,18 @@ STALL = Reason("stall", (ELECTION,), limits.OBJECT_STALL_SLACK_S_MAX)
 REASONS = (ROUND_TRIPS, LARGE_FRAME, BUSY_DISK, STALL)
 
 
+def further_excuse(pause_ticks: int, heartbeat_ticks: int, excused_ticks: int) -> int:
+    """Return the ticks by which a pause of this process lengthens the wait for a silent peer.
+
+    The peer's messages have waited in the sockets, so a pause counts as one missed heartbeat. But
+    only the longest pause of a silence does, or a busy process would never see that silence end.
+
+    Args:
+        excused_ticks: what earlier pauses of the same silence have added.
+    """
+    return max(0, pause_ticks - heartbeat_ticks - excused_ticks)
+
+
 class _Slack(NamedTuple):
     """A slack that is in effect. One reason can have several, which expire at different times."""
 
@@ -88,6 +102,7 @@ class Timers:
     """
 
     __slots__ = (
+        "_excused",
         "_extended_for",
         "_heartbeat_ticks",
         "_jitter",
@@ -110,6 +125,8 @@ class Timers:
         self._heartbeat_ticks = heartbeat_ticks
         # The two parts of the randomized election timeout.
         self._jitter, self._multiple = 0, 1
+        #: The ticks that pauses have added to the running election timeout.
+        self._excused = 0
         #: The last contact with a quorum for which the quorum check was extended after a pause.
         self._extended_for = -1
         self._slack: tuple[_Slack, ...] = ()
@@ -131,6 +148,7 @@ class Timers:
         A node that `defers` to others waits for a further `election_timeout`."""
         self._jitter, self._multiple = jitter, 2 if defers else 1
         self.deadline = now + self.randomized_timeout()
+        self._excused = 0
 
     def randomized_timeout(self) -> int:
         """The timeout that `restart_election` has chosen, with the slack that is now in effect."""
@@ -139,6 +157,7 @@ class Timers:
     def hear_leader(self, now: int) -> None:
         """Record a message of the leader, and begin the same election timeout again."""
         self.deadline = now + self.randomized_timeout()
+        self._excused = 0
         self.heard = now
 
     def postpone_election(self, tick: int) -> None:
@@ -150,13 +169,13 @@ class Timers:
         self.deadline += ticks
 
     def excuse_pause(self, ticks: int) -> None:
-        """Let `ticks` for which this process stood still count as one missed heartbeat at most.
+        """Allow for `ticks` for which this process stood still; see `further_excuse`.
 
-        Call this on a node that does not lead, before it gets those ticks. Its leader's heartbeats
-        have waited in its sockets. A node that pauses all the time still campaigns in the end.
+        Call this on a node that does not lead, before it gets those ticks.
         """
-        if ticks > self._heartbeat_ticks:
-            self.deadline += ticks - self._heartbeat_ticks
+        further = further_excuse(ticks, self._heartbeat_ticks, self._excused)
+        self._excused = min(self._excused + further, _EXCUSED_MAX)
+        self.deadline += further
 
     def quiesced_timeout(self) -> int:
         """The running election timeout without slack, for a follower that quiesces."""
@@ -167,7 +186,7 @@ class Timers:
     def wake_follower(self, heard: int, since: int, timeout: int) -> None:
         """Record that the leader was last heard at `heard`, and let a `quiesced_timeout` run from
         `since`, with the slack that is now in effect."""
-        self.heard = heard
+        self.heard, self._excused = heard, 0
         self.deadline = since + timeout + self.election_timeout - self.election_ticks
 
     # --- leaders -----------------------------------------------------------------------------

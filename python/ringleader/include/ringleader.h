@@ -30,7 +30,8 @@ typedef struct rl_api {
     uint32_t size; /* of the table in the installed release, in bytes */
 
     /* Take a snapshot of a locator in O(1), or a new reference to a `ringleader.Snapshot`.
-     * Returns NULL with an exception if the object is neither, or if no node owns keys. */
+     * Returns NULL with an exception if the object is neither, if no node owns keys, or if the
+     * locator has another system's format and no `int_keys`. */
     rl_snapshot *(*acquire)(PyObject *locator);
     /* Add a reference, for example for another thread. */
     void (*retain)(rl_snapshot *snapshot);
@@ -58,7 +59,9 @@ typedef struct rl_api {
                          size_t count, uint32_t *out);
 
     /* Write the positions of the key's first `wanted` distinct nodes to out[], owner first, and
-     * return their number. It is lower if fewer nodes own keys, and 0 if memory ran out. */
+     * return their number. It is lower if fewer nodes own keys, and 0 if memory ran out.
+     * If the nodes are in several datacenters or zones, it is also 0 for `wanted` above 1, unless
+     * you have acquired `locator.snapshot(spread="node")`. */
     size_t (*replicas_u64)(const rl_snapshot *snapshot, uint64_t key, size_t wanted, uint32_t *out);
     size_t (*replicas_i64)(const rl_snapshot *snapshot, int64_t key, size_t wanted, uint32_t *out);
     size_t (*replicas_bytes)(const rl_snapshot *snapshot, const void *key, size_t size,

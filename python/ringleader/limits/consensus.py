@@ -83,10 +83,15 @@ DURABLE_LOG_COPY_BLOCK_BYTES: Final = 2**16
 DURABLE_LOG_COPY_BLOCKS_MIN: Final = 16
 #: Its appends leave this much of a segment's file to truncations and compactions on a full disk.
 DURABLE_LOG_HEADROOM_BYTES: Final = 2**17
-#: For an append below this size, it writes zeros ahead. They would only slow a larger one down.
+#: For an append below this size, it writes zeros ahead, and uses no other thread. Both would only
+#: slow a larger one down.
 DURABLE_LOG_SMALL_BYTES: Final = 2**18
 #: The most zeros by which its segment grows beyond what an append needs.
 DURABLE_LOG_AHEAD_BYTES: Final = 2**20
+#: It gives back memory above this size, if that is also so many times what its entries need. A log
+#: that is compacted all the time stays below that, and so is never copied.
+DURABLE_LOG_KEPT_BYTES: Final = 2**26
+DURABLE_LOG_KEPT_FACTOR: Final = 8
 #: Obsolete segments that it keeps for reuse, beside the spare.
 DURABLE_LOG_RECYCLED_MAX: Final = 2
 #: It has room for at least this many segments on its disk, because it frees only whole ones.

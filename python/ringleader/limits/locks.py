@@ -22,8 +22,7 @@ CELL_PIECE_BYTES: Final = 2**17
 #: Sequencers in one multi, and the bytes of its different ACLs. Both take long to check.
 CELL_SEQUENCERS_MAX: Final = 8
 CELL_MULTI_ACL_BYTES_MAX: Final = 2**16
-#: Bytes of the names of one znode's children that a Java client reads in one reply. Below the
-#: level of `features.LONG_LISTINGS`, that is also their limit.
+#: Bytes of the names of one znode's children that a Java client reads in one reply.
 CELL_LISTING_BYTES_MAX: Final = 1_000_000
 #: Bytes of the reply to multiRead and getEphemerals.
 CELL_REPLY_BYTES_MAX: Final = 2**21
@@ -89,6 +88,6 @@ CELL_CHECKPOINT_ITEMS: Final = 4_000
 #: again until the client's started requests are answered.
 CELL_DRAIN_STEPS: Final = 40
 CELL_DRAIN_STEP_S: Final = 0.025
-#: The slots that `ringleader lock --once` remembers for one lock, and the length of one.
+#: The slots that `once` remembers for one lock, and the length of one.
 ONCE_SLOTS_MAX: Final = 1_000
 ONCE_SLOT_BYTES_MAX: Final = 64

@@ -127,8 +127,6 @@ OBJECT_EARLIER_FORMS_MAX: Final = 32
 #: The time is a part of the format.
 OBJECT_KEY_BYTES_MAX: Final = 256
 OBJECT_KEY_MS: Final = 24 * 3600 * 1000
-#: A shard with this many objects drops each further one that a command leaves at its defaults.
-OBJECT_DEFAULTS_KEPT: Final = 10_000
 #: The names in one reply of a listing.
 OBJECT_NAMES_MAX: Final = 4096
 #: A replayed shard goes on with replay if an object has more bytes than this in fields that a

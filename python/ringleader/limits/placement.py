@@ -102,7 +102,9 @@ FILE_BATCH_BYTES_MAX: Final = 2**25
 #: If a line is longer, the file is rejected: it is probably not a list of keys.
 FILE_LINE_BYTES_MAX: Final = 2**26
 #: A file for `--nodes-file`.
-NODES_FILE_BYTES_MAX: Final = 2**26
+NODES_FILE_BYTES_MAX: Final = 2**23
+#: A ring file in TOML.
+RING_FILE_BYTES_MAX: Final = 2**26
 #: Rows per written row group or record batch. Fewer if they exceed FILE_GROUP_BYTES_MAX.
 FILE_GROUP_ROWS: Final = 2**18
 FILE_GROUP_BYTES_MAX: Final = 2**26

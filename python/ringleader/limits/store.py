@@ -38,7 +38,7 @@ CLIENT_UNAUTHENTICATED_MAX: Final = 2**12
 #: If this many commands or bytes are unanswered, the node stops reading from the connection.
 CLIENT_UNANSWERED_MAX: Final = 2**13
 CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
-#: A pipeline of writes counts as long above this size. A lone write up to it needs no admission.
+#: A pipeline of writes counts as long above this size.
 CLIENT_LONG_BYTES: Final = 2**16
 #: Each command in flight also counts as a share of its shard's limit, so that at most so many fit.
 #: Fewer would slow down a bulk load to a distant majority, and more would prolong a peak.
@@ -87,6 +87,8 @@ CLIENT_OUTPUT_PAUSE_BYTES: Final = 2**20
 CLIENT_OUTPUT_BYTES_MAX: Final = 2**28
 #: From this part of a memory limit on, the rest is a reserve for workers (`runtime.memory`).
 MEMORY_PUSHES_PART: Final = 0.9
+#: While no user has the right `reserve`, the hosts of workers may push up to this part of a limit.
+MEMORY_WORKERS_PART: Final = 0.95
 #: Within this many bytes of that part, a node measures its data in every turn of the event loop.
 MEMORY_NEAR_BYTES: Final = 2**26
 #: The memory of a node without data and clients, with a reserve.
@@ -114,17 +116,24 @@ BLOCKING_KEY_OVERHEAD_BYTES: Final = 2**9
 BLOCKING_STEP_ITEMS: Final = 2**8
 #: A blocked connection is read until it has sent this much more, so that its end is noticed.
 BLOCKING_INPUT_BYTES_MAX: Final = 2**16
-#: With `redeliver on`, an element returns to its queue if its delivery is not confirmed in this
-#: time.
+#: A popped element returns to its queue after this time if its node has gone, or if its client's
+#: machine acknowledges nothing.
 REDELIVERY_MS: Final = 10_000
 #: The times after a reply by which a node confirms its delivery to a client that sends no further
 #: pop (`redis/redelivery.py`). It sends its confirmations every CONFIRM_PERIOD_S.
 CONFIRM_AFTER_S: Final = 0.5
-CONFIRM_COMMIT_S_MAX: Final = 2.0
 CONFIRM_DOUBT_S: Final = 6.0
 CONFIRM_PERIOD_S: Final = 0.1
-#: A move gets this much more than the first two of those times.
+#: A move gets this much more than the first of those times.
 CONFIRM_MOVE_EXTRA_S: Final = 2.5
+#: A reset within this time of a pop counts as the acknowledgement of its reply.
+CONFIRM_RESET_S_MAX: Final = 2.0
+#: A node may hear of a client's failed command this much later than it sees that client close.
+CONFIRM_NOTICE_S: Final = 0.25
+#: A node that stops serves on for this long after its last blocking pop, so that the worker can
+#: record the job. A move gets CONFIRM_MOVE_EXTRA_S more. The second time bounds the whole wait.
+POPS_DRAIN_S: Final = 1.0
+POPS_DRAIN_S_MAX: Final = 5.0
 #: Commands and bytes that a transaction may queue.
 TRANSACTION_COMMANDS_MAX: Final = 2**18
 TRANSACTION_BYTES_MAX: Final = 2**25
@@ -201,6 +210,11 @@ CLIENT_DRAIN_REPLY_SECONDS: Final = 2
 # --- shards and commands --------------------------------------------------------------------
 #: Shards of a cluster: each is a range of Redis' 16384 slots, and a consensus group.
 SHARDS_MAX: Final = 4096
+#: What everybody is told who chooses more than one.
+COSTS_OF_SHARDS: Final = (
+    "with several shards, MGET is not atomic, a pipeline is not ordered, and no pop is redelivered "
+    "in database 0"
+)
 #: The number of Redis databases. Each but database 0 is one consensus group.
 DATABASES: Final = 16
 #: The highest memory limit that a database may be given.
@@ -215,10 +229,10 @@ STORE_VALUE_BYTES_MAX: Final = 2**26
 #: Bytes of all arguments of one command, or of all commands of one transaction.
 COMMAND_BYTES_MAX: Final = 2**27
 COMMAND_ARGS_MAX: Final = 2**20
-#: Commands of one batch, which is one log entry, and of each list of commands in it. A node below
-#: feature level 8 decodes only the second number.
+#: Commands of one batch, which is one log entry, and of each list of commands in it.
 BATCH_COMMANDS_MAX: Final = 2**18
-RELEASED_COMMANDS_MAX: Final = 2**16
+#: The writes and messages of a script that one log entry holds.
+SCRIPT_ENTRY_WRITES_MAX: Final = 2**16
 #: A batch of this size takes no more commands.
 BATCH_BYTES: Final = 2**22
 #: Nesting depth of a reply.
@@ -370,8 +384,6 @@ LUA_REPLY_MAPPED_ITEMS_MAX: Final = 2**14
 LUA_PIECE_ITEMS: Final = 2**10
 #: Named parameters of a function that also takes `...`. With more, Lua 5.1 overruns its stack.
 LUA_VARARG_PARAMETERS_MAX: Final = 4
-#: The CPU time of a script while a node of the cluster may not know of long ones.
-SCRIPT_SHORT_SECONDS: Final = 2.0
 #: SCRIPT KILL spares the scripts that have used less CPU time.
 SCRIPT_KILL_SECONDS: Final = 0.1
 #: The encoded writes of a script, and again the data that it adds.

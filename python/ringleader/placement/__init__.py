@@ -5,15 +5,15 @@ from ringleader._internal.lazy import lazy_exports
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     from ringleader.placement.anchor import AnchorHash
+    from ringleader.placement.basic_locator import BasicLocator
     from ringleader.placement.bounded import assign_bounded
     from ringleader.placement.bounded_keys import BoundedKeys
     from ringleader.placement.bounded_loads import BoundedLoads
     from ringleader.placement.envoy import EnvoyRing
     from ringleader.placement.exclusion import Exclusion
-    from ringleader.placement.foreign import IntKeyWarning
     from ringleader.placement.jump import JumpHash
     from ringleader.placement.ketama import KetamaRing
-    from ringleader.placement.locator import BasicLocator, Locator
+    from ringleader.placement.locator import Locator
     from ringleader.placement.maglev import Maglev
     from ringleader.placement.memento import MementoHash
     from ringleader.placement.movement import KeyMovement, Movement, moved, plan_phases
@@ -39,14 +39,13 @@ if TYPE_CHECKING:
 #: Names that are imported on first use, and their modules.
 _HOMES = {
     "AnchorHash": "anchor",
-    "BasicLocator": "locator",
+    "BasicLocator": "basic_locator",
     "BoundedKeys": "bounded_keys",
     "BoundedLoads": "bounded_loads",
     "Drop": "transfers",
     "EnvoyRing": "envoy",
     "Exclusion": "exclusion",
     "HashRing": "ring",
-    "IntKeyWarning": "foreign",
     "JumpHash": "jump",
     "KetamaRing": "ketama",
     "KeyDrop": "transfers",
@@ -99,7 +98,6 @@ __all__ = [
     "EnvoyRing",
     "Exclusion",
     "HashRing",
-    "IntKeyWarning",
     "JumpHash",
     "KetamaRing",
     "KeyDrop",

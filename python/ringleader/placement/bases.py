@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from operator import attrgetter
 
 from ringleader import kernels
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from ringleader.keys import Kernel
     from ringleader.placement.foreign import IntKeys
     from ringleader.placement.node import Node
+    from ringleader.placement.signatures import Direct
 
     #: The table of any locator, and that of a ring of points.
     Placer: typing.TypeAlias = kernels.placer.Placer[kernels.placer.State | None, Node]
@@ -29,8 +30,9 @@ else:
     Placer = RingPlacer = kernels.placer.Placer
 
 #: Answers for exact lists, tuples and arrays in compiled code. The decorated method does the rest.
-DIRECT = kernels.lookups.DirectPath(kernels)
+DIRECT: Direct[Iterable[str | Node]] = kernels.lookups.DirectPath(kernels)  # type: ignore[assignment]
 _NAME = attrgetter("name")
+_PLACE = attrgetter("dc", "zone")
 
 
 class IndexedNodes(Sequence["Node"]):
@@ -59,6 +61,13 @@ def position_in(nodes: Sequence[Node], name: str) -> int | None:
     return position if found else None
 
 
+def needs_spread(table: Placer) -> bool:
+    """Whether the nodes are in several datacenters or zones. The table keeps the answer."""
+    if table.needs_spread is None:
+        table.needs_spread = not table.is_numbered and len(set(map(_PLACE, table.nodes))) > 1
+    return table.needs_spread
+
+
 class TableLocator:
     """Marks a locator that keeps its state in a `table`, as all subclasses of `Located` do.
 
@@ -81,7 +90,7 @@ class TableLocator:
         return 0, ends
 
     def _replicas_in_table(self) -> float | None:
-        """The number of replicas that the table itself gives each key, if it has such a number."""
+        """The number of replicas that the locator was made for, if it has such a number."""
         return None
 
 

@@ -1,76 +1,28 @@
-"""`Locator`: the methods that all placement algorithms have, and those of their tables."""
+"""`Locator`: the methods that all placement algorithms have."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, overload, runtime_checkable
+from typing import TYPE_CHECKING, Any, Protocol, Self, overload, runtime_checkable
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader.keys import ArrowArray, ArrowStream, Column, Key, KeyColumn
-from ringleader.placement.bases import CopyMixin as CopyMixin
-from ringleader.placement.bases import TableLocator as TableLocator
+from ringleader._internal.lazy import LazyModule
+from ringleader.keys import Key, KeyColumn
+from ringleader.placement.basic_locator import BasicLocator
 from ringleader.placement.node import Node
-from ringleader.placement.owners import ColumnT, KeyT, Library, Nulls, WithoutNulls
+from ringleader.placement.owners import Nulls
+from ringleader.placement.signatures import GroupKeys, LookupNames
 from ringleader.placement.snapshot import Snapshot
 from ringleader.placement.topology import Replicas
 
-
-@runtime_checkable
-class BasicLocator(Protocol):
-    """The least that maps keys to nodes. Implement it to use a class of your own with `moved` or
-    bounded loads. A position is an index into `nodes` and `names`."""
-
-    @property
-    def nodes(self) -> tuple[Node, ...]:
-        """All nodes, by position."""
-
-    @property
-    def names(self) -> tuple[str, ...]:
-        """The names of all nodes, by position."""
-
-    def __len__(self) -> int:
-        """Number of nodes."""
-
-    def __getitem__(self, key: Key) -> str:
-        """The name of the node that owns `key`."""
-
-    def get_node(self, key: Key) -> str:
-        """The same as `locator[key]`."""
-
-    def get_nodes(self, key: Key, n: int | Replicas) -> list[str]:
-        """The names of the key's replicas, owner first: `n` distinct nodes, or a policy's."""
-
-    def lookup(
-        self, keys: KeyColumn, out: NDArray[np.uint32] | None = None, threads: int = 1
-    ) -> NDArray[np.uint32]:
-        """The position of each key's owner, shape (len(keys),)."""
-
-    def lookup_replicas(
-        self,
-        keys: KeyColumn,
-        n: int | Replicas,
-        out: NDArray[np.uint32] | None = None,
-        threads: int = 1,
-    ) -> NDArray[np.uint32]:
-        """The positions of each key's replicas, shape (len(keys), n) or (len(keys), n.total)."""
-
-    def diff(
-        self, other: Any, policy: Replicas | int | None = None, *, down: Iterable[str] = ()
-    ) -> Any:
-        """The ranges of keys that change their nodes if `other` replaces this locator."""
-
-    def stats(self) -> Any:
-        """How evenly the keys are spread. Exact if the algorithm allows it."""
-
-    def to_bytes(self) -> bytes:
-        """Save the locator, with a version and a checksum. Equal on all platforms."""
-
-
 if TYPE_CHECKING:
     from abc import ABCMeta as _ChecksBasics
+
+    from ringleader.placement import movement
 else:
+    movement = LazyModule("ringleader.placement.movement")
 
     class _ChecksBasics(type(Protocol)):
         """Programs test their own locators with `isinstance`, so that asks only for the basics."""
@@ -104,12 +56,12 @@ class Locator(BasicLocator, Protocol, metaclass=_ChecksBasics):
 
     def diff(
         self,
-        other: Any,
+        other: BasicLocator,
         policy: Replicas | int | None = None,
         *,
         new_policy: Replicas | int | None = None,
         down: Iterable[str] = (),
-    ) -> Any:
+    ) -> movement.Movement:
         """The ranges of keys that change their nodes if `other` replaces this locator."""
 
     def node(self, name: str) -> Node:
@@ -139,97 +91,13 @@ class Locator(BasicLocator, Protocol, metaclass=_ChecksBasics):
     ) -> NDArray[np.uint32]:
         """The position of each key's owner, shape (len(keys),)."""
 
-    @overload
-    def lookup_names(
-        self,
-        keys: ArrowArray | ArrowStream,
-        *,
-        to: None = None,
-        threads: int = 1,
-        nulls: Nulls = "refuse",
-        exclude: Iterable[str | Node] | None = None,
-    ) -> Any: ...
-    @overload
-    def lookup_names(
-        self,
-        keys: KeyColumn,
-        *,
-        to: Literal["numpy"] | None = None,
-        threads: int = 1,
-        nulls: Nulls = "refuse",
-        exclude: Iterable[str | Node] | None = None,
-    ) -> NDArray[np.object_]: ...
-    @overload
-    def lookup_names(
-        self,
-        keys: KeyColumn,
-        *,
-        to: Library | None = None,
-        threads: int = 1,
-        nulls: Nulls = "refuse",
-        exclude: Iterable[str | Node] | None = None,
-    ) -> Any: ...
-    def lookup_names(
-        self,
-        keys: KeyColumn,
-        *,
-        to: Library | None = None,
-        threads: int = 1,
-        nulls: Nulls = "refuse",
-        exclude: Iterable[str | Node] | None = None,
-    ) -> Any:
-        """The name of each key's owner, as a column."""
+    @property
+    def lookup_names(self) -> LookupNames[Iterable[str | Node]]:
+        """The method that gives the name of each key's owner, as a column."""
 
-    @overload
-    def group_keys(
-        self,
-        keys: KeyColumn,
-        *,
-        rows: Literal[True],
-        threads: int = 1,
-        nulls: WithoutNulls = "refuse",
-        exclude: Iterable[str | Node] | None = None,
-    ) -> dict[str, NDArray[np.intp]]: ...
-    @overload
-    def group_keys(
-        self,
-        keys: ColumnT,
-        *,
-        rows: Literal[False] = False,
-        threads: int = 1,
-        nulls: WithoutNulls = "refuse",
-        exclude: Iterable[str | Node] | None = None,
-    ) -> dict[str, ColumnT]: ...
-    @overload
-    def group_keys(
-        self,
-        keys: Iterable[KeyT],
-        *,
-        rows: Literal[False] = False,
-        threads: int = 1,
-        nulls: WithoutNulls = "refuse",
-        exclude: Iterable[str | Node] | None = None,
-    ) -> dict[str, list[KeyT]]: ...
-    @overload
-    def group_keys(
-        self,
-        keys: KeyColumn,
-        *,
-        rows: bool = False,
-        threads: int = 1,
-        nulls: Nulls = "refuse",
-        exclude: Iterable[str | Node] | None = None,
-    ) -> dict[str, Any]: ...
-    def group_keys(
-        self,
-        keys: KeyColumn,
-        *,
-        rows: bool = False,
-        threads: int = 1,
-        nulls: Nulls = "refuse",
-        exclude: Iterable[str | Node] | None = None,
-    ) -> dict[str, Any]:
-        """The keys, grouped by the name of their owner."""
+    @property
+    def group_keys(self) -> GroupKeys[Iterable[str | Node]]:
+        """The method that groups keys by their owner or their replicas."""
 
     def lookup_replicas(
         self,
@@ -267,7 +135,9 @@ class Locator(BasicLocator, Protocol, metaclass=_ChecksBasics):
     ) -> NDArray[np.uint32]:
         """Assign each key to a node, so that no node gets more than `c` times its fair share."""
 
-    def snapshot(self, *, exclude: Iterable[str | Node] | None = None) -> Snapshot:
+    def snapshot(
+        self, *, exclude: Iterable[str | Node] | None = None, spread: str | None = None
+    ) -> Snapshot:
         """An immutable `Snapshot` of the locator."""
 
     def copy(self) -> Self:
@@ -302,37 +172,3 @@ class Locator(BasicLocator, Protocol, metaclass=_ChecksBasics):
         tags: Mapping[str, str] | None = None,
     ) -> None:
         """Change the given properties of a node in one step."""
-
-
-class Table(Protocol):
-    """What programs may use of a locator's table. A change of the locator publishes a new one."""
-
-    @property
-    def nodes(self) -> tuple[Any, ...]: ...
-    @property
-    def names(self) -> tuple[str, ...]: ...
-    @property
-    def live_count(self) -> int: ...
-    @property
-    def nbytes(self) -> int: ...
-    @property
-    def policies(self) -> dict[Any, Any]: ...
-    def check_wanted(self, wanted: int) -> int: ...
-    def lookup(self, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None: ...
-    def lookup_replicas(
-        self, column: Column, out: NDArray[np.uint32], lo: int, hi: int
-    ) -> None: ...
-
-
-class Placing(Protocol):
-    """Kept for programs that import it. A table's policies are `kernels.replicas.Chooser`s."""
-
-    @property
-    def nbytes(self) -> int: ...
-    @property
-    def rule(self) -> Any: ...
-    def names(self, table: Any, key: Key) -> list[str]: ...
-    def handoffs(self, table: Any, key: Key, limit: int) -> list[str]: ...
-    def lookup(
-        self, table: Any, column: Column, out: NDArray[np.uint32], lo: int, hi: int
-    ) -> None: ...

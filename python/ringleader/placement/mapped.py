@@ -15,21 +15,30 @@ import sys
 
 from ringleader import kernels
 from ringleader._internal.lazy import LazyModule
-from ringleader.errors import BuildError, FormatError, SettingError, SettingTypeError
+from ringleader.errors import (
+    BuildError,
+    FormatError,
+    PolicyError,
+    SettingError,
+    SettingTypeError,
+    _int_keys_needed,
+)
 from ringleader.placement.snapshot import Snapshot
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from ringleader.placement import locator
+    from ringleader.placement import basic_locator
 else:
-    locator = LazyModule("ringleader.placement.locator")
+    basic_locator = LazyModule("ringleader.placement.basic_locator")
 
 MAGIC = b"RLMR"
 #: The file stores the position in this tuple.
 _INT_KEYS = (None, "bytes", "text")
 
 
-def save_mapped(ring: locator.BasicLocator, path: str | os.PathLike[str]) -> None:
+def save_mapped(
+    ring: basic_locator.BasicLocator, path: str | os.PathLike[str], *, spread: str | None = None
+) -> None:
     """Write the present state of a ring as a file that `open_mapped` and C programs can map.
 
     The file has the ring's points, its index and the names of its nodes. It has no weights, zones
@@ -45,10 +54,14 @@ def save_mapped(ring: locator.BasicLocator, path: str | os.PathLike[str]) -> Non
     Args:
         ring: a `HashRing`, `KetamaRing`, `NginxRing`, `EnvoyRing` or `TokenRing`.
         path: the file to create or replace.
+        spread: must be "node" if the nodes are in several datacenters or zones. It confirms that
+            readers of the file find replicas on any nodes.
 
     Raises:
         SettingTypeError: `ring` is not a ring of points, or `path` is not a path.
-        SettingError: something other than a regular file has this path.
+        SettingError: something other than a regular file has this path, or the ring has another
+            system's format and no `int_keys`.
+        PolicyError: `spread` is missing.
         EmptyRingError: no node has a positive weight.
         OSError: the file cannot be written. An old file stays as it was.
     """
@@ -66,7 +79,15 @@ def save_mapped(ring: locator.BasicLocator, path: str | os.PathLike[str]) -> Non
         raise BuildError("mapped ring files need a little-endian CPU")
     if os.path.exists(path) and not os.path.isfile(path):
         raise SettingError(f"{path} is not a regular file, so it is not replaced")
-    ring._lookup_snapshot()  # an empty live ring raises an error of its own
+    snapshot = ring._lookup_snapshot(None, spread)  # an empty live ring raises an error of its own
+    if snapshot._watcher is not None:
+        raise _int_keys_needed("a mapped ring file")
+    if snapshot._lacks_spread:
+        raise PolicyError(
+            "the nodes are in several datacenters or zones, which a mapped ring file does not "
+            'keep, so its readers would find replicas on any nodes; pass spread="node" if they '
+            "need only owners, or such replicas"
+        )
     table = ring.table  # read once, because another thread may change the ring
     data = kernels.mapped.encode(table, _INT_KEYS.index(ring.int_keys))
     is_secret = kernels.mapped.hash_kind(table) == HASHES["siphash13"]

@@ -11,19 +11,18 @@ from functools import partial
 from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import NodeTypeError
-from ringleader.placement.bases import DIRECT
+from ringleader.placement import bases
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     import typing
-    from collections.abc import Iterable
-    from typing import Literal, overload
 
     import numpy as np
     import numpy.typing as npt
 
     from ringleader import keys as columns
     from ringleader.placement import owners
+    from ringleader.placement.signatures import Direct
 
     State: typing.TypeAlias = kernels.placer.State
     Watcher: typing.TypeAlias = kernels.snapshot.Watcher
@@ -31,6 +30,8 @@ else:
     State = Watcher = object  # only the type checker has these protocols
     typing, np, npt = LazyModule("typing"), LazyModule("numpy"), LazyModule("numpy.typing")
     columns, owners = LazyModule("ringleader.keys"), LazyModule("ringleader.placement.owners")
+
+DIRECT: Direct[typing.NoReturn] = bases.DIRECT
 
 
 class Snapshot(kernels.snapshot.SnapshotBase):
@@ -59,12 +60,13 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         names: Sequence[str] | None = None,
         int_keys: str | None = None,
         watcher: Watcher | None = None,
+        lacks_spread: bool = False,
     ) -> None:
         # It takes only the state of a table, and so keeps none of its caches alive. `names` is
-        # immutable, and may make its items on demand. `watcher` warns of int keys.
+        # immutable, and may make its items on demand. `watcher` refuses int keys.
         if table is None or names is None:
             raise NodeTypeError("a Snapshot is not constructed; call snapshot() on a locator")
-        super().__init__(table, names, int_keys, watcher)
+        super().__init__(table, names, int_keys, watcher, lacks_spread)
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -95,7 +97,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
 
         On free-threaded Python, threads with a copy each never count references to one object.
         """
-        return Snapshot(self._state, self._names, self._int_keys, self._watcher)
+        return Snapshot(self._state, self._names, self._int_keys, self._watcher, self._lacks_spread)
 
     def __copy__(self) -> Snapshot:
         return self.copy()
@@ -127,8 +129,11 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         """The position in `names` of each key's owner. The arguments are those of a locator."""
         if nulls != "refuse":
             return owners.with_nulls(partial(self.lookup, threads=threads), keys, nulls, out)
-        return columns.compute(keys, self._watched(self._lookup), "uint32", None, out, threads)
+        return columns.compute(
+            keys, self._watched(self._lookup), "uint32", None, out, threads, by_value=True
+        )
 
+    @DIRECT.lookup_replicas
     def lookup_replicas(
         self,
         keys: columns.KeyColumn,
@@ -147,38 +152,8 @@ class Snapshot(kernels.snapshot.SnapshotBase):
                 partial(self.lookup_replicas, n=n, threads=threads), keys, nulls, out
             )
         return columns.compute(
-            keys, self._watched(self._lookup_replicas), "uint32", n, out, threads
+            keys, self._watched(self._lookup_replicas), "uint32", n, out, threads, by_value=True
         )
-
-    if TYPE_CHECKING:
-
-        @overload
-        def lookup_names(
-            self,
-            keys: columns.ArrowArray | columns.ArrowStream,
-            *,
-            to: None = None,
-            threads: int = 1,
-            nulls: owners.Nulls = "refuse",
-        ) -> typing.Any: ...
-        @overload
-        def lookup_names(
-            self,
-            keys: columns.KeyColumn,
-            *,
-            to: Literal["numpy"] | None = None,
-            threads: int = 1,
-            nulls: owners.Nulls = "refuse",
-        ) -> npt.NDArray[np.object_]: ...
-        @overload
-        def lookup_names(
-            self,
-            keys: columns.KeyColumn,
-            *,
-            to: owners.Library | None = None,
-            threads: int = 1,
-            nulls: owners.Nulls = "refuse",
-        ) -> typing.Any: ...
 
     @DIRECT.lookup_names
     def lookup_names(
@@ -194,55 +169,18 @@ class Snapshot(kernels.snapshot.SnapshotBase):
             partial(self.lookup, threads=threads), self._all_names(), keys, to, nulls
         )
 
-    if TYPE_CHECKING:
-
-        @overload
-        def group_keys(
-            self,
-            keys: columns.KeyColumn,
-            *,
-            rows: Literal[True],
-            threads: int = 1,
-            nulls: owners.WithoutNulls = "refuse",
-        ) -> dict[str, npt.NDArray[np.intp]]: ...
-        @overload
-        def group_keys(
-            self,
-            keys: owners.ColumnT,
-            *,
-            rows: Literal[False] = False,
-            threads: int = 1,
-            nulls: owners.WithoutNulls = "refuse",
-        ) -> dict[str, owners.ColumnT]: ...
-        @overload
-        def group_keys(
-            self,
-            keys: Iterable[owners.KeyT],
-            *,
-            rows: Literal[False] = False,
-            threads: int = 1,
-            nulls: owners.WithoutNulls = "refuse",
-        ) -> dict[str, list[owners.KeyT]]: ...
-        @overload
-        def group_keys(
-            self,
-            keys: columns.KeyColumn,
-            *,
-            rows: bool = False,
-            threads: int = 1,
-            nulls: owners.Nulls = "refuse",
-        ) -> dict[str, typing.Any]: ...
-
     @DIRECT.group_keys
     def group_keys(
         self,
         keys: columns.KeyColumn,
+        n: int | None = None,
         *,
         rows: bool = False,
         threads: int = 1,
         nulls: owners.Nulls = "refuse",
     ) -> dict[str, typing.Any]:
-        """The keys by the name of their owner. The arguments are those of a locator."""
-        return owners.grouped(
-            partial(self.lookup, threads=threads), self._all_names(), keys, rows, nulls
-        )
+        """The keys by their owner, or by their first `n` nodes, as a locator groups them."""
+        lookup = partial(self.lookup, threads=threads)
+        if n is not None:
+            lookup = partial(self.lookup_replicas, n=self._check_wanted(n), threads=threads)
+        return owners.grouped(lookup, self._all_names(), keys, rows, nulls)

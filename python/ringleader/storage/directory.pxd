@@ -29,6 +29,8 @@ cdef class Directory:
     cdef public dict _files
     cdef public dict _jobs
     cdef public int64_t _token
+    cdef public list _finished
+    cdef public bint _is_frugal
     cdef public int64_t _synced_bytes
     cdef public bint _closed
     cdef public object _writer

@@ -1,15 +1,22 @@
 """The write-ahead log: segments of records that all groups of a node share, and snapshot files.
 
-Each write goes into its group's queue. When the disk is free, all queued writes become one batch
-(group commit): one append to the segment, one sync, and then the callbacks in queue order. A record
-may name a snapshot file only after the file and its name are durable. So a `Ready` that installs a
-snapshot waits for that, and blocks its own group's queue only.
-
 A segment begins with a checkpoint of each group: last entry, hard state, snapshot, blocks aside,
 and progress of an incoming snapshot. So a segment can be deleted once all its entries are compacted
 or overwritten. Segments are deleted oldest first, so a quiet group pins all segments after its
 entries. The log then drops every entry that the group's snapshot covers, even those it was asked to
 keep. If that is not enough, it asks the group for a new snapshot (`Wal.on_pressure`).
+
+After a disk error the state of the files is unknown, so no write of any group is acknowledged.
+`failed` holds the error. Only `load()` of a new `Wal` can tell what is durable. Any other exception
+during a batch has the same effect, because a partial write cannot be undone. An exception from a
+callback does not fail the log: it is raised to the caller at the end.
+
+Implementation notes
+
+Each write goes into its group's queue. When the disk is free, all queued writes become one batch
+(group commit): one append to the segment, one sync, and then the callbacks in queue order. A record
+may name a snapshot file only after the file and its name are durable. So a `Ready` that installs a
+snapshot waits for that, and blocks its own group's queue only.
 
 The records of a `Ready` are written in its order, except that old blocks aside are forgotten last,
 after the entries that replace them. A crash between these records may leave an entry in both
@@ -18,11 +25,6 @@ places, but never in neither.
 Before a batch is acknowledged, the watermark says that it is durable (`storage.record`). No write
 waits for the watermark's own sync, which begins after `limits.WAL_WATERMARK_BATCHES` batches, with
 each new segment, and at `Wal.mark`.
-
-After a disk error the state of the files is unknown, so no write of any group is acknowledged.
-`failed` holds the error. Only `load()` of a new `Wal` can tell what is durable. Any other exception
-during a batch has the same effect, because a partial write cannot be undone. An exception from a
-callback does not fail the log: it is raised to the caller at the end.
 """
 
 from __future__ import annotations

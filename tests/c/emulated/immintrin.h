@@ -77,14 +77,18 @@ static inline Lanes emulated_load_8(int count, uint64_t mask, const void *from) 
 COMPARE(equal_64, 8, u64, ==)
 COMPARE(unequal_64, 8, u64, !=)
 COMPARE(less_64, 8, u64, <)
+COMPARE(less_signed_32, 16, i32, <)
 COMPARE(less_16, 32, u16, <)
 
 #undef _mm512_cmpgt_epu64_mask
+#undef _mm512_cmplt_epu64_mask
 #undef _mm512_cmpneq_epi64_mask
 #undef _mm512_mask_cmplt_epu16_mask
 #undef _mm512_mask_cmplt_epu64_mask
 #undef _mm512_mask_cmp_pd_mask
 #define _mm512_cmpgt_epu64_mask(x, y) emulated_less_64(0xFF, y, x)
+#define _mm512_cmplt_epi32_mask(x, y) emulated_less_signed_32(0xFFFF, x, y)
+#define _mm512_cmplt_epu64_mask(x, y) emulated_less_64(0xFF, x, y)
 #define _mm512_cmpneq_epi64_mask(x, y) emulated_unequal_64(0xFF, x, y)
 #define _mm512_mask_cmpeq_epu64_mask emulated_equal_64
 #define _mm512_mask_cmplt_epu16_mask emulated_less_16

@@ -49,6 +49,9 @@ def run(spec: Any, fit: Any) -> int:
                 }
                 for shard in config.layout.of(name)
             ],
+            "replica_states": {
+                "leads": [it.number for it in config.groups_of(name) if it.replicas[0] == name]
+            },
             "locks": config.cell
             and {
                 "leader": config.cell.replicas[0],

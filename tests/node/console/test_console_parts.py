@@ -13,6 +13,7 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.statuses import with_states
 
 from ringleader.node.console import access, gather, locks, overview, site
 from ringleader.node.console.tasks import CachedResult, TaskRunner
@@ -155,6 +156,7 @@ def test_absent_nodes_and_troubled_shards_come_first(why: str, heard: set[str], 
     answers = {"a": status("a") | {"disk_short": True}, "b": status("b"), "c": why}
     answers["a"]["shards"][500]["role"] = "candidate"
     answers["b"]["peers"] = {"c": {"connected": True, "answers": "c" in heard}}
+    answers |= {name: with_states(answers[name]) for name in "ab"}
     now = finish(overview.summary(CONFIG, answers, {}, None))
     assert msgspec.json.encode(now)
     assert now["problems"][0].startswith(words)

@@ -21,7 +21,7 @@ from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.membership.map import cluster_map as maps
 from ringleader.runtime.monitor import verdict
-from ringleader.runtime.monitor.leaders import LeaderChangeLogger
+from ringleader.runtime.monitor.leaders import LeaderChange, LeaderChangeLogger
 from ringleader.runtime.monitor.state import NodeState
 
 DCS = {"a": "eu", "b": "eu", "c": "us"}
@@ -43,7 +43,7 @@ def test_a_node_keeps_an_hour_of_its_figures() -> None:
         name="a",
         host=machine,
         shards=[SimpleNamespace(is_quiesced=True)],  # which is not looked at further
-        peers=SimpleNamespace(names=[], scheduler=SimpleNamespace(add=finish)),
+        peers=SimpleNamespace(names=[], answers=bool, scheduler=SimpleNamespace(add=finish)),
         metrics=SimpleNamespace(write_counts=counts),
         registry=SimpleNamespace(shard_bytes=lambda: 7),
     )
@@ -80,6 +80,29 @@ def test_an_older_release_has_no_history_and_no_new_figures() -> None:
 @given(st.binary(max_size=40), st.sampled_from([b"", b'{"name":"a","samples":[{"at_s":']))
 def test_bad_bytes_are_no_history(data: bytes, start: bytes) -> None:
     assert isinstance(history.parse(start + data, "a"), str | NodeHistory)
+
+
+def test_the_requests_of_a_node_that_has_lost_its_history_are_unknown() -> None:
+    a = NodeHistory("a", [Sample(10, 1, peers=2), Sample(20, 1, peers=1)])
+    b = NodeHistory("b", [Sample(10, 2, peers=2), Sample(20, 2, peers=1)])
+    assert [it["rate"] for it in finish(history.merge([a, b], 30))] == [None, 3]
+
+
+def test_a_node_that_stood_still_blames_nobody_else() -> None:
+    now_s, answers = 0, {"b": True, "c": True}
+    log = EventLog("a", lambda: now_s)
+    peers: Any = SimpleNamespace(names="bc", answers=answers.get, draining=lambda _: False)
+    log.watch(peers)
+    answers |= {"b": False, "c": False}
+    for now_s in range(25, 35):
+        log.watch(peers)
+        if now_s == 25:
+            for leader in "", "b":
+                log.on_leader(LeaderChange(CONFIG.layout.shards[0], leader, 2, "b is gone"))
+            answers["b"] = True
+    assert [(it.kind, it.node, it.why) for it in log] == [
+        *(("paused", "a", "for 25 s"), ("election", "b", ""), ("down", "c", ""))
+    ]
 
 
 def test_a_history_that_is_too_long_is_refused() -> None:

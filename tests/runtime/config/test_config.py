@@ -7,7 +7,6 @@ import os
 import re
 import tomllib
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -18,9 +17,9 @@ from hypothesis import strategies as st
 from support.cluster_file import to_toml
 
 from ringleader.errors import ClusterFileError, IdentityError
+from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import load_config, parse_config
-from ringleader.runtime.config.timing import advisable_election_ms
 
 
 def cluster(dcs: str = "eu us ap", per_dc: int = 3, **settings: Any) -> dict[str, Any]:
@@ -394,23 +393,6 @@ def test_auto_timing_covers_groups_that_span_datacenters() -> None:
     spread = parse_config(cluster(round_trips=wan))
     local = parse_config(cluster(round_trips=wan, replicas={"eu": 3}))
     assert times(local) == times(spread)
-    # Release 0.2.0 computes 150 ms from the second file, and 400 ms from the first.
-    assert local.older_lease_ms == parse_config(cluster("eu")).lease_ms < local.lease_ms
-    assert spread.older_lease_ms == spread.lease_ms
-    given = parse_config(cluster(round_trips=wan, replicas={"eu": 3}, timing={"election_ms": 400}))
-    assert given.older_lease_ms == given.lease_ms
-    assert replace(given, is_local=True).older_lease_ms == local.older_lease_ms
-
-
-@given(st.floats(0, 20_000), st.integers(8, 100))
-@settings(deadline=None)
-def test_a_lease_outlasts_a_round_trip_and_a_heartbeat(rtt: float, tick: int) -> None:
-    given = cluster(
-        "eu us", replicas={"eu": 1, "us": 1}, wan={"eu": {"us": rtt}}, timing={"tick_ms": tick}
-    )
-    config = parse_config(given)
-    assert config.election_ms >= advisable_election_ms(rtt, tick)
-    assert config.lease_ms > rtt + config.heartbeat_ms
 
 
 def test_measured_round_trips_are_advice() -> None:
@@ -592,3 +574,20 @@ def test_a_flipped_name_is_damage(tmp_path: Path) -> None:
     path.write_text(path.read_text("utf-8").replace("eu-1", "eu-9", 1), encoding="utf-8")
     with pytest.raises(IdentityError, match="damaged: the checksum is wrong"):
         identity().claim(tmp_path, "eu-0")
+
+
+def test_nodes_talk_in_the_clear_only_if_the_file_says_so() -> None:
+    parse_config(given := cluster()).check_start("eu-0")
+    given["nodes"][0]["host"] = "192.0.2.1"
+    with pytest.raises(ClusterFileError, match=r"tls.peers: is missing.* 192.0.2.1 in the clear"):
+        parse_config(given).check_start("eu-0")
+    chosen = parse_config(given | {"tls": {"peers": False}})
+    chosen.check_start("eu-0")
+    assert "[tls]\npeers = false" in node_file.text(chosen)
+
+
+@pytest.mark.parametrize(("key", "value"), [("dc", "EU"), ("zone", "Eu-A")])
+def test_a_new_cluster_has_one_spelling_of_each_place(key: str, value: str) -> None:
+    (given := cluster())["nodes"][1][key] = value
+    with pytest.raises(ClusterFileError, match=f"{value!r} differs from {value.lower()!r} only"):
+        parse_config(given).check_start("us-0")

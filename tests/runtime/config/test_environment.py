@@ -53,7 +53,6 @@ def test_variables_become_the_keys_of_a_cluster_file() -> None:
     [
         ({}, 1),
         ({"PEERS": "a.db"}, 1),
-        ({"PEERS": "a.db,b.db,c.db,d.db,e.db"}, 5),
         ({"PEERS": "a.db,b.db,c.db,d.db,e.db", "REPLICAS": "eu=3,us=2"}, 1),
         ({"SHARDS": "12"}, 12),
     ],

@@ -310,16 +310,6 @@ def test_late_initial_members_confirm_no_disk_that_the_founders_lacked(
     assert parts(world)[replaced] == LOST
 
 
-@pytest.mark.parametrize("knows", [4, 5, 6])
-def test_a_new_node_confirms_only_a_release_that_waits_for_that(tmp_path: Path, knows: int) -> None:
-    node = World(tmp_path, "abc").start("a")
-    b, c = (About(knows=knows, disk=name * 16, state=NEW) for name in (b"b", b"c"))
-    node.record_hello("b", b)
-    assert not node.about("b")["your_disk"], "a majority founds no cluster"
-    node.record_hello("c", c)
-    assert node.about("b")["your_disk"] == (b.disk if knows < 6 else b"")
-
-
 def test_a_directory_may_be_lost_before_the_founding(tmp_path: Path) -> None:
     world = World(tmp_path, "abc")
     world.start("a")

@@ -7,18 +7,19 @@ from pathlib import Path
 
 import pytest
 
-from ringleader.errors import IdentityError
+from ringleader.errors import IdentityError, StorageError
 from ringleader.runtime.datadir import checksummed, identity
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.datadir.level import (
     FIRST,
     NEWEST,
+    OLDEST,
     Level,
     blockers,
-    founding_level,
     is_new_cluster,
 )
+from ringleader.storage.directory import Directory, locked
 
 CLUSTER = Identity("orders", "raft", 1, (("a", "b", "c"),))
 OLD, NEW = About(), About(FIRST, NEWEST, NEWEST)
@@ -40,15 +41,23 @@ def change(directory: Path, **changes: object) -> None:
 def test_a_level_is_durable_and_never_goes_back(tmp_path: Path) -> None:
     CLUSTER.claim(tmp_path, "a")
     level = identity.level(tmp_path)
-    assert (level.active, level.made_at) == (FIRST, NEWEST)
-    assert fields_of(tmp_path)["format"] == 1, "the first release can be put back"
+    assert (level.active, level.made_at) == (OLDEST, NEWEST)
     identity.record_log(tmp_path, 3)
-    assert level.raise_to(2)
-    assert not level.raise_to(2)
-    assert not level.raise_to(1)
-    assert level.active == identity.level(tmp_path).active == 2
-    assert fields_of(tmp_path)["format"] == 2, "which the first release refuses"
+    assert level.raise_to(OLDEST + 1)
+    assert not level.raise_to(OLDEST + 1)
+    assert not level.raise_to(OLDEST)
+    assert level.active == identity.level(tmp_path).active == OLDEST + 1
     assert identity.log_incarnation(tmp_path) == 3
+
+
+def test_a_lower_level_is_raised_unless_its_release_still_runs(tmp_path: Path) -> None:
+    CLUSTER.claim(tmp_path, "a")
+    change(tmp_path, format=2, level=OLDEST - 1)
+    with Directory(tmp_path / "log", segment_bytes=0), pytest.raises(StorageError):
+        identity.raise_to_oldest(tmp_path, locked)
+    assert fields_of(tmp_path)["level"] == OLDEST - 1
+    identity.raise_to_oldest(tmp_path, locked)
+    assert fields_of(tmp_path)["level"] == OLDEST
     CLUSTER.claim(tmp_path, "a")
     with pytest.raises(IdentityError, match="the node was 'a', now it is 'b'"):
         CLUSTER.claim(tmp_path, "b")
@@ -78,8 +87,8 @@ def test_what_cannot_be_recorded_is_not_active() -> None:
 
     level = Level(save=fail)
     with pytest.raises(OSError, match="full"):
-        level.raise_to(2)
-    assert level.active == FIRST
+        level.raise_to(OLDEST + 1)
+    assert level.active == OLDEST
 
 
 def test_a_level_needs_every_node() -> None:
@@ -103,24 +112,3 @@ def test_what_began_before_there_were_levels_is_no_new_cluster() -> None:
     assert not is_new_cluster(Level(is_old=True), {"b": NEW})
     assert not is_new_cluster(own, {"b": NEW, "c": upgraded})
     assert not is_new_cluster(own, {"b": OLD, "c": None})
-
-
-def test_only_a_new_cluster_begins_above_the_first_level() -> None:
-    own = Level(made_at=NEWEST)
-    new, older = About(FIRST, NEWEST, NEWEST, state="new"), About(FIRST, 4, 4, state="new")
-    assert founding_level(own, {}) == NEWEST
-    assert founding_level(own, {"b": new, "c": None}) == NEWEST
-    assert founding_level(own, {"b": new, "c": older}) == 4
-    assert founding_level(own, {"b": new, "c": OLD}) == FIRST
-    assert founding_level(own, {"b": new, "c": NEW}) == FIRST, "a member has the cluster's level"
-    assert founding_level(Level(made_at=FIRST), {"b": new, "c": new}) == FIRST
-
-
-def test_a_new_directory_has_no_level_to_upgrade_from(tmp_path: Path) -> None:
-    CLUSTER.claim(tmp_path, "a")
-    own = identity.level(tmp_path)
-    assert not own.is_known
-    assert not own.lacks(NEWEST)
-    own.raise_to(4)
-    assert own.lacks(5)
-    assert identity.level(tmp_path).lacks(5)

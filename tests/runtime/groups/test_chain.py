@@ -57,28 +57,8 @@ def test_a_split_keeps_the_chain_of_the_parent_and_gives_the_child_none() -> Non
 
 
 @both
-def test_the_level_rises_while_batches_are_in_flight(consensus: str) -> None:
-    group = NodeGroup(consensus=consensus)
-    leader = group.lead("a")
-    answers = []
-    for at in range(6):
-        if at == 3:
-            stores(group)[0].level = lambda: 5
-        answers.append(group["a"].ask("INCR", "n"))
-        group["a"].time.pass_s(0.004)
-        group["a"].turn()
-    assert (leader.inflight, leader.queued) == (3, 3)
-    group.tick(10)
-    group.lead("b")  # it has not learnt of the level
-    answers.append(group["b"].ask("INCR", "n"))
-    group.tick(10)
-    assert answers == [[n] for n in range(1, 8)]
-    assert len({store.last_batch for store in stores(group)} - {NO_BATCH}) == 1
-
-
-@both
 def test_void_batches_are_routed_again_in_order(consensus: str) -> None:
-    group = NodeGroup(consensus=consensus, level=5)
+    group = NodeGroup(consensus=consensus)
     leader = group.lead("a")
     assert group["a"].ask("SET", "k", "") == []
     group.tick(2)
@@ -97,7 +77,7 @@ def test_void_batches_are_routed_again_in_order(consensus: str) -> None:
 
 
 def test_keys_expire_through_the_chain() -> None:
-    group = NodeGroup(level=5)
+    group = NodeGroup()
     leader = group.lead("a")
     group["a"].ask("SET", "k", "v", "PX", "20")
     group.tick(5)
@@ -107,7 +87,7 @@ def test_keys_expire_through_the_chain() -> None:
 
 
 def test_a_leader_that_has_failed_refuses_its_queue_at_once() -> None:
-    group = NodeGroup(level=5)
+    group = NodeGroup()
     leader = group.lead("a")
     group["a"].ask("INCR", "n")
     group["a"].turn()

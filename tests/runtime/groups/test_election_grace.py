@@ -25,11 +25,11 @@ def group(request: pytest.FixtureRequest) -> Any:
 
 def test_a_follower_that_stalled_listens_before_it_campaigns(group: Any) -> None:
     leaders = []
-    for _ in range(2 * node_group.CONFIG.election_ticks):
+    for _ in range(2):
         group["b"].time.pass_s(100 * TICK_S)
         group["b"].time.catch_up()
         leaders.append(group["b"].shards[0].leader)
-    assert (leaders[0], leaders[-1]) == ("a", None)
+    assert leaders == ["a", None]
 
 
 def test_slack_reaches_a_timeout_that_is_drawn(group: Any) -> None:

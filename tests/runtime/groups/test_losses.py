@@ -1,4 +1,4 @@
-"""A leader logs a follower's lost entries, and tells that follower if the level allows it."""
+"""A leader logs a follower's lost entries, and tells that follower."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from structlog.testing import CapturingLogger
 
 from ringleader.consensus import paxos, raft
 from ringleader.consensus.repair import LossNotice
-from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.losses import PERIOD_MS, LossMonitor
 from ringleader.runtime.membership.inspector import Inspector
 from ringleader.runtime.membership.map import cluster_map
@@ -25,10 +24,10 @@ LOST = "a replica lost entries that it had acknowledged"
 class Watch:
     """What one node of a group logs, if it has that group as shards 0 and 1."""
 
-    def __init__(self, group: Group, name: str, level: int) -> None:
+    def __init__(self, group: Group, name: str) -> None:
         self.logger: Any = CapturingLogger()
         shards: Any = dict.fromkeys((0, 1), SimpleNamespace(core=group[name]))
-        self.losses = LossMonitor(shards, Level(level), self.logger, str, PERIOD_MS)
+        self.losses = LossMonitor(shards, self.logger, str, PERIOD_MS)
         assert self.said() == []
 
     def said(self) -> list[tuple[str, str, str]]:
@@ -37,17 +36,18 @@ class Watch:
         return [(it.args[0], it.kwargs["who"], it.kwargs["shards"]) for it in self.logger.calls]
 
 
-@pytest.mark.parametrize("level", [4, 5])
-def test_a_loss_is_logged_once_and_announced_if_all_can_read_that(family: Any, level: int) -> None:
+def test_a_loss_is_logged_once_and_announced(
+    family: Any,
+) -> None:
     group = Group(family, "abcde")
     group.lose_last_write()
-    leader = Watch(group, "a", level)
+    leader = Watch(group, "a")
     group.cuts = {"e"}  # or the cores would repair the loss by themselves
     group.run(3)
     assert leader.said() == [(LOST, "c", "0,1")]
     assert leader.said() == []
     assert "c" in Inspector("a").look({0: group.drivers["a"]}, cluster_map.EMPTY, (), 0).behind[0]
-    assert bool(group.kinds()[LossNotice]) == (level == 5)
+    assert group.kinds()[LossNotice]
 
 
 def faults_of_target(driver: Any) -> dict[int, state.Fault]:

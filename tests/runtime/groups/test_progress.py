@@ -46,7 +46,7 @@ class Backlog(NodeGroup):
     def __init__(self, consensus: str, monkeypatch: pytest.MonkeyPatch) -> None:
         self.pacer, self.notice_count = Pacer(), 0
         monkeypatch.setattr(node_group, "Driver", partial(Driver, pacer=self.pacer))
-        super().__init__(consensus=consensus, level=9)
+        super().__init__(consensus=consensus)
         self.replica = self.lead("a")
         self.run(10)
         self.pacer.is_slow = True

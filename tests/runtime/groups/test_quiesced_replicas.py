@@ -77,8 +77,6 @@ def test_a_follower_serves_readonly(group: Group) -> None:
 
 def with_reader(group: Group) -> Replica:
     """Return the follower "b" after one READONLY read."""
-    for node in group.nodes.values():
-        node.router.relay.level.active = 5
     group["a"].ask("SET", "k", "v")
     replica = group["b"].shards[0]
     replica.stale.read([b"GET", b"k"], Answer(), 5.0)

@@ -38,7 +38,7 @@ class Group(NodeGroup):
     """Nodes with a timeout of 5 s, of which "a" leads."""
 
     def __init__(self) -> None:
-        super().__init__(level=9)
+        super().__init__()
         self.ticks, self._is_working = 0, False
         cpu = iter(range(10**9))
         self.supervisor = Supervisor(cpu_s=lambda: next(cpu) / 100)

@@ -8,12 +8,12 @@ from types import SimpleNamespace
 
 import msgspec
 
-from ringleader._internal import features
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.paxos.core import MultiPaxos
 from ringleader.consensus.raft.config import Config as RaftConfig
 from ringleader.consensus.raft.core import Raft
+from ringleader.runtime.datadir.level import OLDEST
 from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.membership.agent import PERIOD_S, Agent
 from ringleader.runtime.membership.map.cluster_map import (
@@ -184,7 +184,7 @@ class World:
 
     def __init__(self, consensus, names="abc", shards=2):
         self.consensus, self.ticks, self.numbers = consensus, 0, count(1)
-        self.level = features.MAPPED
+        self.level = OLDEST
         self.up, self.steps, self.wire = {}, {}, deque()
         self.loses = lambda to, group, message: False
         replicas, width = tuple(map(ReplicaDescriptor, names)), 16384 // shards

@@ -11,10 +11,10 @@ from msgspec.msgpack import decode, encode
 from msgspec.structs import replace
 from runtime.membership.agents import World
 
-from ringleader._internal import features
 from ringleader.errors import FormatError, RefusedError
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.datadir.level import OLDEST
 from ringleader.runtime.membership.admin_server import AdminServer
 from ringleader.runtime.membership.map import bootstrap, cluster_map
 from ringleader.runtime.membership.moves.gossip import MapGossip
@@ -35,7 +35,7 @@ CONFIG = parse_config(
     {"name": "c", "shards": 1, "replicas": 1, "nodes": [{"name": "n1", "host": "127.0.0.1"}]}
 )
 BEFORE = replace(
-    bootstrap.completed(bootstrap.initial_map(CONFIG), {}, FIRST, features.KEY_ROTATION), epoch=1
+    bootstrap.completed(bootstrap.initial_map(CONFIG), {}, FIRST, OLDEST), epoch=1
 ).with_nodes(
     cluster_map.NodeDescriptor("n2", disk="02"), cluster_map.NodeDescriptor("gone", disk="03")
 )
@@ -52,9 +52,8 @@ AFTER = admin_key.after_removals(
 )
 
 
-def world_at(level: int) -> World:
+def new_world() -> World:
     world = World("raft", "a", shards=1)
-    world.level = level
     world.run(1)
     return world
 
@@ -66,7 +65,7 @@ def join_and_remove(world: World, name: str) -> None:
 
 
 def test_a_rotation_may_be_repeated_and_ends_open_invitations() -> None:
-    world = world_at(features.KEY_ROTATION)
+    world = new_world()
     world.submit(Add("b", b"secret"))
     assert "invite b again" in world.submit(RotateKey(SECOND)).notes[0]
     assert not world.submit(RotateKey(SECOND)).changes
@@ -75,7 +74,7 @@ def test_a_rotation_may_be_repeated_and_ends_open_invitations() -> None:
 
 
 def test_each_removal_changes_the_key() -> None:
-    world, seen = world_at(features.KEY_ROTATION), set()
+    world, seen = new_world(), set()
     for name in "bc":
         seen.add(world.map.head.key)
         join_and_remove(world, name)
@@ -84,14 +83,9 @@ def test_each_removal_changes_the_key() -> None:
     assert world.map.head.rotations == 2
 
 
-def test_the_key_changes_only_after_the_upgrade_and_then_for_earlier_removals() -> None:
-    world = world_at(features.KEY_ROTATION - 1)
-    join_and_remove(world, "b")
-    assert "upgrade --finish" in world.ask(RotateKey(SECOND)).reason
-    assert world.map.head.rotations == 0
-    world.level = features.KEY_ROTATION
-    world.run(3)
-    assert world.map.head.rotations == 1
+def test_a_key_that_a_node_knew_before_it_could_change_is_replaced() -> None:
+    old = replace(BEFORE, removed={"gone": ""})
+    assert admin_key.after_removals(old, old, lambda: SECOND).head.key == SECOND
 
 
 def opened(map: cluster_map.ClusterMap, name: str = "n1", disk: str = "01") -> tuple[Any, Any]:
@@ -105,7 +99,7 @@ def opened(map: cluster_map.ClusterMap, name: str = "n1", disk: str = "01") -> t
 
 
 def test_a_former_key_changes_nothing_through_a_node_whose_map_is_behind() -> None:
-    world, answers = world_at(features.KEY_ROTATION), []
+    world, answers = new_world(), []
     world.submit(RotateKey(SECOND))
     for map, key in ((BEFORE, FIRST), (AFTER, FIRST), (AFTER, SECOND)):
         peers, agent = opened(map)

@@ -16,6 +16,7 @@ from ringleader.errors import FormatError, RefusedError
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.datadir.level import OLDEST
 from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
 from ringleader.runtime.membership import joining
 from ringleader.runtime.membership.admin_server import AdminServer
@@ -42,7 +43,7 @@ def granted(map: cluster_map.ClusterMap, request: AdminRequest) -> cluster_map.C
 
 
 MAP = granted(
-    replace(bootstrap.completed(bootstrap.initial_map(CONFIG), {}, b"key"), epoch=1),
+    replace(bootstrap.completed(bootstrap.initial_map(CONFIG), {}, b"key", OLDEST), epoch=1),
     Add("n2", b"secret"),
 )
 
@@ -56,11 +57,21 @@ def damaged(data: bytes) -> Iterator[bytes]:
     yield b"\x81\xa5ports\xdf\xff\xff\xff\xff"
 
 
+def test_a_cluster_that_has_not_chosen_to_talk_in_the_clear_admits_no_remote_node() -> None:
+    peers, agent, call = Mock(disks=None), Mock(), Mock(key=b"secret", names=None)
+    peers.name, peers.rpc_handlers = "n1", {}
+    AdminServer(peers, agent, None, bytes, Mock(), Mock(), Mock(), Mock()).use(MAP, CONFIG)
+    application = JoinApplication(bytes(32), "192.0.2.1", PORTS, OLDEST)
+    peers.rpc_handlers["join"].serve(call, encode(application))
+    assert b"tls.peers: is missing" in call.reply.call_args.args[0]
+    assert not agent.submit.called
+
+
 @pytest.mark.parametrize(
     ("purpose", "whole"),
     [
-        ("join", JoinApplication(bytes(32), "127.0.0.2", PORTS, 4)),
-        ("map", {"epoch": 1, "map": cluster_map.encode(MAP)}),
+        ("join", JoinApplication(bytes(32), "127.0.0.2", PORTS, OLDEST)),
+        ("map", {"epoch": 1, "name": "n3", "map": cluster_map.encode(MAP)}),
     ],
 )
 def test_a_request_is_refused_or_gives_a_map_that_nodes_can_use(

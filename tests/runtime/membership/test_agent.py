@@ -193,7 +193,8 @@ def test_without_a_coordinator_there_is_a_status_and_no_change(world):
     del world.up["a"], world.up["b"]
     assert [node.state for node in world.ask().nodes] == ["down", "down", "up"]
     reply = world.ask(requests.Pause())
-    assert reply == requests.AdminReply("later", "no coordinator has answered (down: a, b)")
+    assert reply.outcome == "later"
+    assert reply.reason.startswith("no coordinator has answered (down: a, b). If the majority")
 
 
 def test_damaged_bytes_raise_nothing_but_format_errors():

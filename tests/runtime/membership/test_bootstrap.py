@@ -22,7 +22,6 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.datadir.about import About
-from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.membership.map import bootstrap, map_file
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
@@ -57,7 +56,7 @@ def file(count: int = 3, port: int = 7000, **more: Any) -> ClusterConfig:
 
 def founded(config: ClusterConfig, *then: AdminRequest) -> ClusterMap:
     map = replace(
-        bootstrap.completed(bootstrap.initial_map(config), {"n1": bytes(range(16))}, b"key"),
+        bootstrap.completed(bootstrap.initial_map(config), {"n1": bytes(range(16))}, b"key", 4),
         epoch=1,
     )
     for request in then:
@@ -158,7 +157,6 @@ def test_a_cell_is_added_once_all_nodes_can_start_it(
     tmp_path: Path, peer: About | None, words: str
 ) -> None:
     admission, ready = admission_of(config := file(locks={}), tmp_path), About(cell=b"x")
-    admission.level.raise_to(NEWEST)
     assert words in founding.cell_delay(admission, {"n2": peer, "n3": ready})
     assert founding.proposed_cell(admission, {"n2": peer, "n3": ready}) is None
     assert founding.proposed_cell(admission, {"n2": ready, "n3": ready}) == config.cell.replicas

@@ -40,7 +40,7 @@ class Reporting(Cluster):
     ("state", "words"),
     [
         (SMALL_MEMORY, "n2 would hold 24.0 MB, but its limits.memory_bytes_max is 20.0 MB. First"),
-        (SMALL_DISK, "n2 has 14.0 MB free, but needs 3.0 MB for data and 14.0 MB in reserve"),
+        (SMALL_DISK, "n2 has 14.0 MB free, but needs 3.00 MB for data and 14.0 MB in reserve"),
     ],
 )
 def test_a_plan_without_room_is_refused_with_the_figures(request_, state, words):
@@ -66,7 +66,7 @@ def test_a_split_needs_room_for_one_more_shard():
     cluster = Reporting()
     cluster.states["n3"] = SMALL_DISK
     with pytest.raises(
-        AdminRequestRefused, match=r"no room to split: the disk of n3 .* needs 2\.0 MB"
+        AdminRequestRefused, match=r"no room to split: the disk of n3 .* needs 2\.00 MB"
     ):
         cluster.submit(ask.Split(24))
     cluster.states["n3"] = NodeState(disk_free_bytes=16 * MB, disk_size_bytes=40 * MB)
@@ -89,7 +89,7 @@ def test_a_plan_that_leaves_little_room_warns():
 def test_an_invitation_says_what_the_machine_needs(request_):
     notes = Reporting("abc", NodeState(memory_bytes_max=18 * MB)).submit(request_).notes
     shards = 9 if isinstance(request_, ask.Add) else 12
-    assert f"n4 will hold {2 * shards}.0 MB in memory and {shards}.0 MB on disk" in notes[-2]
+    assert f"n4 will hold {2 * shards:#.3g} MB in memory and {shards:#.3g} MB on disk" in notes[-2]
     assert "inherits a limits.memory_bytes_max of 18.0 MB" in notes[-1]
 
 
@@ -136,8 +136,8 @@ def test_full_nodes_do_not_prevent_a_request_that_moves_nothing():
 @pytest.mark.parametrize(
     ("state", "words"),
     [
-        (NodeState(memory_bytes_max=3 * len(DATA)), "d would hold 1.1 MB"),
-        (NodeState(disk_free_bytes=4 * len(DATA)), "the disk of d has 1.1 MB free"),
+        (NodeState(memory_bytes_max=3 * len(DATA)), "d would hold 1.12 MB"),
+        (NodeState(disk_free_bytes=4 * len(DATA)), "the disk of d has 1.12 MB free"),
     ],
 )
 def test_moves_wait_until_a_new_node_has_room(state, words):

@@ -13,6 +13,7 @@ from ringleader import limits
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.base.scheduler import finish
+from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.membership.map import cluster_map
 from ringleader.runtime.membership.map.changes import changed, difference
 from ringleader.runtime.membership.map.cluster_map import (
@@ -41,7 +42,7 @@ EU = {"eu": 3}
 class Regions(Cluster):
     """Nodes eu-1, eu-2, ... in the zones a, b and c of each datacenter, and a lock service."""
 
-    def __init__(self, level=5, replicas=3, name="test", **sizes):
+    def __init__(self, replicas=3, name="test", **sizes):
         nodes = [
             NodeDescriptor(f"{dc}-{n + 1}", dc, "abc"[n % 3], f"{dc}-{n + 1}", 1, 2, 3)
             for dc, size in (sizes or {"eu": 3, "us": 3, "ap": 3}).items()
@@ -51,7 +52,7 @@ class Regions(Cluster):
         groups = [GroupDescriptor(n, first, 8192 * n, 8192 * (n + 1)) for n in range(2)]
         groups += [GroupDescriptor(MAP_GROUP, first), GroupDescriptor(CELL_GROUP, first)]
         self.machine, self.now, self.down, self.moved, self.sizes = MapMachine(), 1, {}, [], {}
-        map = ClusterMap(MapHeader(name, level=level), policy=Policy(replicas))
+        map = ClusterMap(MapHeader(name, level=NEWEST), policy=Policy(replicas))
         self.commit(map.with_nodes(*nodes).with_groups(*groups))
         self.submit(ask.Rebalance())
         self.run()
@@ -63,7 +64,7 @@ class Regions(Cluster):
         return plan
 
     def join(self, name):
-        return self.submit(ask.Join(name, b"key", disk_of(name), name, 1, 2, 3, knows=5))
+        return self.submit(ask.Join(name, b"key", disk_of(name), name, 1, 2, 3, knows=NEWEST))
 
     def refusal(self, request):
         with pytest.raises(AdminRequestRefused) as caught:
@@ -201,19 +202,6 @@ def test_a_policy_that_cannot_be_met_is_refused_with_what_is_missing():
     assert "objects" in Regions(name="bank/test").refusal(ask.OpenDatabase(1))
 
 
-def test_nothing_that_a_released_node_cannot_read_is_written_below_level_5():
-    cluster = Regions(level=4)
-    for request in (
-        ask.OpenDatabase(1),
-        ask.SetDatabase(1, 3),
-        ask.SetPolicy(cell_replicas=EU),
-        ask.SetPolicy(cell_leaders=()),
-    ):
-        assert "upgrade --finish" in cluster.refusal(request)
-    cluster.submit(ask.SetPolicy(EU, cell_replicas=0))
-    assert b"cell_" not in cluster_map.encode(cluster.map)
-
-
 def test_a_first_use_needs_only_a_majority_of_live_nodes():
     cluster = Regions()
     cluster.down = {"eu-1": 1, "us-1": 1, "us-2": 1}
@@ -287,9 +275,8 @@ def test_splits_count_and_divide_only_the_shards_of_database_0():
 
 
 def test_the_lock_service_follows_the_cluster_only_after_a_request():
-    cluster = Regions(level=4, replicas=EU)
+    cluster = Regions(replicas=EU)
     before = cluster.nodes(CELL_GROUP)
-    cluster.commit(replace(cluster.map, head=replace(cluster.map.head, level=5)))
     cluster.submit(ask.Rebalance())
     cluster.run()
     assert len(before) == 5

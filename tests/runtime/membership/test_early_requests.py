@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 from runtime.membership.agents import World
 
-from ringleader._internal import features
 from ringleader.runtime.membership.agent import PERIOD_S, REPORT_PERIOD_S, REPORTS_MISSED
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.moves import messages
@@ -67,7 +66,6 @@ def test_the_coordinator_gives_the_status_although_a_node_never_reports(world):
 
 
 def test_no_recovery_is_forced_over_nodes_that_have_yet_to_report(world):
-    world.level = features.RECOVERY
     world.run(2)
     world.loses = lambda to, group, message: to == "a" and world.ticks < until
     until = world.ticks + 1 / PERIOD_S

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 from runtime.membership.agents import World
 
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
-from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.planner import requests
 
 
@@ -73,17 +71,3 @@ def test_a_drain_relies_on_no_node_whose_disk_hangs_while_it_is_idle(world):
     world.run(3)
     (risk,) = next(node for node in world.ask().nodes if node.name == drained).stop_risks
     assert risk.endswith(f"{hung} has not saved the newest cluster map")
-
-
-def test_reports_of_an_older_release_count_as_unchecked(world):
-    for host in world.up.values():
-
-        def hear(node, report, hear=host.agent.liveness.record):
-            hear(node, replace(report, state=None, saved=0))
-
-        host.agent.liveness.record = hear
-    world.run(1.5)
-    status = world.ask()
-    assert status.problems == ()
-    assert status.unchecked == ("a", "b", "c")
-    assert messages.decode(messages.encode(messages.NodeReport(1, 1, 1))).state is None

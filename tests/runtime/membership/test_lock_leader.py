@@ -7,6 +7,7 @@ import pytest
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.datadir.level import OLDEST
 from ringleader.runtime.membership.map.bootstrap import completed, initial_map
 from ringleader.runtime.membership.map.cluster_map import GroupDescriptor, ReplicaDescriptor
 from ringleader.runtime.membership.planner.goal import Observations
@@ -31,7 +32,7 @@ def test_the_order_of_leaders(leaders: list[str], order: tuple[str, ...]) -> Non
     cell = GroupDescriptor(CELL_GROUP, tuple(map(ReplicaDescriptor, dcs)))
     observed = Observations(round_trips=config.round_trips)
     found = finish(
-        reconcile(completed(initial_map(config), {}, bytes(32)).with_groups(cell), observed)
+        reconcile(completed(initial_map(config), {}, bytes(32), OLDEST).with_groups(cell), observed)
     )
     assert found.groups[CELL_GROUP].nodes == order
     assert not found.groups[CELL_GROUP].goal

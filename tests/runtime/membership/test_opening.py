@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 from runtime.membership.agents import DATA, AgentEnvironment, World
 
-from ringleader._internal import features
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.planner.requests import OpenDatabase, Pause, Resume, SetDatabase
 
@@ -19,10 +18,9 @@ class Scene(World):
 
     def __init__(self, consensus, names="abc"):
         super().__init__(consensus, names, shards=1)
-        self.level, self.hosts, self.starts = features.DATABASES, dict(self.up), []
+        self.hosts, self.starts = dict(self.up), []
         for host in self.hosts.values():
             self.watch(host)
-        self.until(lambda: self.map.head.level == features.DATABASES)
         coordinator = next(name for name, host in self.up.items() if host.agent.coordinator)
         self.up = {coordinator: self.up[coordinator]} | self.up
         self.others = [name for name in names if name != coordinator]

@@ -3,7 +3,6 @@
 from itertools import count
 from types import SimpleNamespace
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 from runtime.membership.agents import World
@@ -135,8 +134,6 @@ def test_nobody_stands_in_for_a_voter_that_may_have_gone_on_alone(consensus):
     assert f"{BEYOND_REPAIR}: shard 0" in world.ask().problems[0]
     shown, *_ = with_coordinator_problems(["b is down"], world.ask(), is_led=False)
     assert shown.startswith(f"b is down; {BEYOND_REPAIR}")
-    released = msgspec.structs.replace(world.ask(), findings=None)
-    assert released.found.remedies[0].startswith(world.ask().found.remedies[0])
 
 
 def test_a_node_that_is_gone_is_given_up_only_on_request(consensus):

@@ -6,7 +6,7 @@ import itertools
 from typing import Any
 
 import pytest
-from support.statuses import merge_statuses
+from support.statuses import merge_statuses, with_states
 
 from ringleader.node.console import overview
 from ringleader.runtime.base.scheduler import finish
@@ -37,12 +37,8 @@ def status(name: str, size: int = 10, leader: str | None = "a") -> Any:
     database = {"group": 1, "number": 7, "is_open": True, "memory_bytes": 1000, "leader": leader}
     contents = {"keys": 2, "bytes": size} if name in "abc" else {"keys": None, "bytes": None}
     places = {"replicas": {it: ("eu", it) for it in "abc"}}
-    return {
-        "name": name,
-        "ready": True,
-        "shards": shards,
-        "databases": [database | contents | places],
-    }
+    databases = [database | contents | places]
+    return with_states({"name": name, "ready": True, "shards": shards, "databases": databases})
 
 
 def answers(down: str = "", **more: Any) -> dict[str, Any]:

@@ -14,6 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
+from support.statuses import with_states
 
 from ringleader.limits import HTTP_CONNECTIONS_MAX, HTTP_REQUEST_BYTES_MAX, REASONS_MAX
 from ringleader.runtime.monitor import http_server, logs
@@ -117,7 +118,7 @@ def test_the_four_pages() -> None:
 
 def test_troubles_are_named() -> None:
     def troubles(of: LocalNodeStatus) -> list[str]:
-        return probe(of, Severity.UNHEALTHY)
+        return probe(with_states(of), Severity.UNHEALTHY)
 
     assert troubles(status()) == []
     assert troubles(status(failed="disk full")) == ["failed: disk full"]

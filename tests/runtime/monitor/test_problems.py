@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 from rich.console import Console
-from support.statuses import merge_statuses
+from support.statuses import merge_statuses, with_states
 
-from ringleader.cli.cluster.status import next_steps, show, state_of
+from ringleader.cli.cluster.status import show
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.monitor.causes import Down
 from ringleader.runtime.monitor.http_server import HealthServer
@@ -23,7 +23,7 @@ FIRST = {"id": 0, "leader": "a"}
 
 def status(role: str = "follower", **changes: Any) -> Any:
     shards = [{"id": number, "leader": "a", "role": role} for number in range(2)]
-    return {"ready": True, "shards": shards, **changes}
+    return with_states({"ready": True, "shards": shards, **changes})
 
 
 def seen_with(**changes: Any) -> dict[str, Any]:
@@ -47,14 +47,13 @@ def first_line(seen: dict[str, Any]) -> str:
         ({"certificate_left_s": -1}, "its certificate or authority has expired: renew it"),
         ({"shards": [FIRST]}, "it lacks shard 1"),
         ({"shards": [FIRST, {"id": 1, "failed": "torn"}]}, "shard 1 failed: torn"),
-        ({"shards": [FIRST, {"id": 1}]}, "it does not hear the leader of shard 1"),
     ],
 )
 def test_a_problem_comes_first_and_fails_the_check(changes: dict[str, Any], words: str) -> None:
     seen = seen_with(**changes)
     assert not seen["serving"]
     assert first_line(seen).startswith(f"b: {words}")
-    assert [state_of(node) == "ready" for node in seen["nodes"]] == [True, False, True]
+    assert [node["state"] == "ready" for node in seen["nodes"]] == [True, False, True]
 
 
 @pytest.mark.parametrize(
@@ -66,10 +65,10 @@ def test_a_problem_comes_first_and_fails_the_check(changes: dict[str, Any], word
     ],
 )
 def test_the_status_gives_the_next_step(changes: dict[str, Any], words: str) -> None:
-    (step,) = next_steps(seen_with(**changes))
+    (step,) = seen_with(**changes)["outlook"]["steps"]
     assert step.startswith("next step for b: ")
     assert words in step
-    assert next_steps(seen_with()) == []
+    assert not any(seen_with()["outlook"].values())
 
 
 def test_nodes_that_are_down_share_their_next_step() -> None:
@@ -77,7 +76,7 @@ def test_nodes_that_are_down_share_their_next_step() -> None:
     seen = merge_statuses(CONFIG, {"a": status(), "b": "refused", "c": "refused"})
     show(Console(file=out, color_system=None), seen)
     assert out.getvalue().count("next step") == 1
-    assert "\nnext step for b, c: start the node" in out.getvalue()
+    assert "\nnext step for b, c: start one of these nodes" in out.getvalue()
 
 
 @pytest.mark.parametrize(

@@ -8,15 +8,14 @@ import random
 
 import msgspec
 import pytest
-from support.statuses import merge_statuses
+from support.statuses import merge_statuses, with_states
 
-from ringleader.cli.cluster.status import next_steps
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.console import overview
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.monitor import state, verdict
-from ringleader.runtime.monitor.health import probe
+from ringleader.runtime.monitor.health import known_lag, probe
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.monitor.state import Fault, NodeState, ReplicaStates
 from ringleader.runtime.monitor.verdict import Severity
@@ -43,7 +42,7 @@ def safe(health: verdict.ClusterHealth) -> str:
 
 def test_any_node_of_a_healthy_cluster_may_stop() -> None:
     health = judged()
-    assert (health.leaderless, health.unhealthy_replicas, health.unchecked) == ([], {}, [])
+    assert (health.leaderless, health.unhealthy_replicas) == ([], {})
     assert health.nodes == {"a": [], "b": [], "c": []}
     assert safe(health) == "abc"
 
@@ -169,13 +168,13 @@ def test_safe_stops_match_a_count_of_every_group() -> None:
 
 
 def status(name: str, replicas: ReplicaStates | None = None, **more):
-    """A status as it comes over HTTP.  Without `replicas`, it is that of an older release."""
+    """A status as it comes over HTTP."""
     role = "leader" if name == "a" else "follower"
     shard = {"id": 0, "role": role, "leader": "a", "commit": 900, "applied": 900}
     found = {"name": name, "ready": True, "shards": [shard | more.pop("shard", {})], **more}
     if replicas is not None:
         found["replica_states"] = replicas
-    return msgspec.json.decode(msgspec.json.encode(found))
+    return msgspec.json.decode(msgspec.json.encode(with_states(found)))
 
 
 def answers(**changes):
@@ -223,8 +222,6 @@ def test_the_status_tells_of_the_map() -> None:
     unled = ReplicaStates({SHARDS_MAX: Fault(state.LEADERLESS)})
     seen = merge_statuses(config, answers(b=status("b", unled)))
     assert seen["problems"] == ["no leader for the map"]
-    # An older release does not say whether it leads the map.
-    assert not merge_statuses(config, answers(b=status("b", unled), c=status("c")))["problems"]
 
 
 def test_the_status_has_the_client_port_that_a_node_reports() -> None:
@@ -232,18 +229,6 @@ def test_the_status_has_the_client_port_that_a_node_reports() -> None:
     given = answers(b=status("b") | {"port": 7602}, c="no answer")
     _, b, c = merge_statuses(dataclasses.replace(CONFIG, nodes=nodes), given)["nodes"]
     assert (b["port"], c["port"]) == (7602, CONFIG.node("c").port)
-
-
-def test_an_older_release_is_judged_by_what_it_reports() -> None:
-    older = {name: status(name) for name in "abc"}
-    assert merge_statuses(CONFIG, older)["problems"] == []
-    for changes, words in (
-        ({"b": status("b", shard={"failed": ""})}, "b: shard 0 failed"),
-        ({"a": status("a", shard={"lag": {"b": 5000}})}, "b: it lags behind the leader of shard 0"),
-        ({"b": status("b", refuses_writes=True)}, "b: writes that add data are refused with -OOM"),
-    ):
-        (found,) = merge_statuses(CONFIG, older | changes)["problems"]
-        assert found.startswith(words)
 
 
 def test_the_console_shows_no_shard_as_whole_while_a_replica_is_missing() -> None:
@@ -263,7 +248,9 @@ def test_the_console_warns_of_a_process_near_its_cgroups_limit(
 
 
 def test_the_lag_of_a_dead_node_is_not_the_whole_log() -> None:
-    given = answers(a=status("a", shard={"lag": {"b": 900, "c": 2}}), b="connection refused")
+    given = answers(
+        a=status("a", shard={"lag": known_lag({"b": 900, "c": 2}, 900)}), b="connection refused"
+    )
     assert merge_statuses(CONFIG, given)["shards"][0]["lag"] == {"c": 2}
     now = finish(overview.summary(CONFIG, given, {}, None))
     assert [node["lag"] for node in now["nodes"]] == [0, None, 2]
@@ -285,8 +272,8 @@ def test_a_leader_that_another_node_follows_is_not_denied() -> None:
     assert {shard["leader"] for shard in seen["shards"]} == {"a"}
     (problem,) = seen["problems"]
     assert problem.endswith("; b does not reach a directly, while c does")
-    assert not any("recover" in step for step in next_steps(seen))
+    assert not any("recover" in step for step in seen["outlook"]["steps"])
     near["peers"]["a"]["answers"] = False
     seen = merge_statuses(CONFIG, {"a": "no answer within 2 s", "b": cut, "c": near})
     assert seen["leaderless"]
-    assert "recover" in next_steps(seen)[0]
+    assert seen["outlook"]["stopped"]

@@ -25,13 +25,12 @@ from runtime.peers.test_peers import (  # noqa: F401
 )
 from support.ports import free_ports
 
-from ringleader._internal import features
 from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError, RefusedError
 from ringleader.node.node import Node
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir.about import About
-from ringleader.runtime.datadir.level import NEWEST, Level
+from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.peers import auth, cpace
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.auth import Credentials, Handshake
@@ -48,11 +47,8 @@ def secrets(
     return made
 
 
-def settings(
-    *passwords: str, level: int = features.PEER_AUTHENTICATION, **more: Any
-) -> dict[str, Any]:
-    made_at = NEWEST if more.get("is_new") else 4
-    return {"credentials": secrets(*passwords, **more), "level": Level(level, made_at)}
+def settings(*passwords: str, **more: Any) -> dict[str, Any]:
+    return {"credentials": secrets(*passwords, **more)}
 
 
 def parsed(data: bytes) -> tuple[int, Any]:
@@ -235,16 +231,13 @@ async def answering(made: Any, name: str, answer: bytes) -> AsyncIterator[list[t
     await until(lambda: len(asyncio.all_tasks()) == 1)
 
 
-@pytest.mark.ci("uvloop-passwords0-running")
-@pytest.mark.parametrize("own", [{}, {"level": 1, "is_new": True}], ids=["running", "new"])
+@pytest.mark.ci("uvloop-passwords0")
 @pytest.mark.parametrize("passwords", [(), ("wrong",)])
 @on_uvloop
-def test_a_node_without_the_password_gets_no_hello(
-    run: Any, own: dict[str, Any], passwords: tuple[str, ...]
-) -> None:
+def test_a_node_without_the_password_gets_no_hello(run: Any, passwords: tuple[str, ...]) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
-            node = await made.start("eu-1", **settings("right", **own))
+            node = await made.start("eu-1", **settings("right"))
             other = await made.start("us-1", **settings(*passwords))
             await until(lambda: node.tried("us-1") and other.tried("eu-1"))
             for each in (node, other):
@@ -252,7 +245,6 @@ def test_a_node_without_the_password_gets_no_hello(
                 assert "password_file" in status["trouble"]
                 assert status["incarnation"] is None
             assert node.refused["password"] > 0
-            assert node.level.active == own.get("level", features.PEER_AUTHENTICATION)
 
     run(test)
 
@@ -277,13 +269,13 @@ def test_an_unauthenticated_node_at_the_address_of_a_peer_is_neither_told_nor_be
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made, answering(made, "us-1", answer) as heard:
             signs: list[Any] = []
-            node = await made.start("eu-1", **settings("right", level=1, is_new=True))
+            node = await made.start("eu-1", **settings("right"))
             hello = node.hello
             hello.on_prior_cluster = hello.on_map_mismatch = lambda *sign: signs.append(sign)
             await until(lambda: [kind for kind, _ in heard].count(c.CHALLENGE) > 1)
             assert {kind for kind, _ in heard} <= {c.CHALLENGE, c.PROOF, c.BYE}
             assert not any(name in repr(heard) for name in ("eu-1", "us-1", "orders"))
-            assert (signs, made.seen, node.level.active) == ([], [], 1)
+            assert (signs, made.seen) == ([], [])
             assert not node.draining("us-1")
 
     run(test)
@@ -309,61 +301,6 @@ def test_no_step_of_the_handshake_can_be_skipped(
                 other.say(b"".join(frames))
                 assert (await other.bye()).reason == reason
             assert node.status()[0]["incarnation"] is None
-
-    run(test)
-
-
-@pytest.mark.parametrize("level", [1, 4])
-@on_uvloop
-def test_no_connection_ends_when_the_level_rises(run: Any, level: int) -> None:
-    async def test() -> None:
-        async with cluster("eu-1", "us-1") as made:
-            nodes = [await made.start(name, **settings("a", level=level)) for name in made.names]
-            await made.connected()
-            links = [link for node in nodes for link in node.dialer.links]
-            await until(lambda: all(link.is_authenticated for link in links))
-            assert nodes[0].auth.level_blockers(features.PEER_AUTHENTICATION) == []
-            nodes[0].raise_level(features.PEER_AUTHENTICATION)
-            await until(lambda: nodes[1].auth.needs_proof)
-            assert [link.ready for link in links] == [True] * 4
-
-    run(test)
-
-
-@pytest.mark.parametrize("passwords", [("a",), ()], ids=["password", "only the key"])
-@on_uvloop
-def test_a_node_that_missed_the_rise_of_the_level_can_call_its_peers_back(
-    run: Any, passwords: tuple[str, ...]
-) -> None:
-    async def test() -> None:
-        async with cluster("eu-1", "us-1") as made:
-            late = await made.start(
-                "eu-1", **settings(*passwords, key=b"k", level=4), dials_back=True
-            )
-            await made.start("us-1", **settings("a", key=b"k"), dials_back=True)
-            await made.connected()
-            assert late.level.active == features.PEER_AUTHENTICATION
-
-    run(test)
-
-
-@on_uvloop
-def test_a_peer_without_the_password_is_named_and_then_shut_out_by_the_level(run: Any) -> None:
-    async def test() -> None:
-        async with cluster("eu-1", "us-1") as made:
-            node = await made.start("eu-1", **settings("right", level=4))
-            other = await made.start("us-1", **settings("wrong", level=4))
-            await made.connected()
-            assert node.auth.level_blockers(4) == []
-            assert (
-                "us-1 has not proved the password"
-                in node.auth.level_blockers(features.PEER_AUTHENTICATION)[0]
-            )
-            node.raise_level(features.PEER_AUTHENTICATION)
-            assert not any(link.ready for link in node.dialer.links)
-            other.auth.credentials.set_passwords("wrong", "right")
-            await until(lambda: other.level.active == features.PEER_AUTHENTICATION)
-            await made.connected()
 
     run(test)
 
@@ -400,53 +337,10 @@ def test_a_whole_node_takes_its_password_from_the_cluster_file(run: Any, tmp_pat
         await node.start()
         try:
             async with ByHand.to((node.own.host, node.own.peer_port)) as other:
-                other.hello(cluster_id=config.identity().cluster_id, about=About(1, NEWEST))
+                other.hello(cluster_id=config.identity().cluster_id, about=About(NEWEST, NEWEST))
                 assert await other.next() == (c.BYE, c.Bye("password", auth.NOT_OFFERED))
         finally:
             await node.stop()
-
-    run(test)
-
-
-@on_uvloop
-def test_a_node_of_an_older_release_is_sent_no_challenge(run: Any) -> None:
-    async def test() -> None:
-        older = hello(about=About(4, 4, 4))
-        async with cluster("eu-1", "us-1") as made, answering(made, "us-1", older) as heard:
-            await made.start("eu-1", **settings("a", key=b"k", level=4))
-            await until(lambda: c.PING in dict(heard))
-            assert set(dict(heard)) == {c.HELLO, c.PING}
-
-    run(test)
-
-
-@pytest.mark.parametrize("level", [1, 4])
-@on_uvloop
-def test_a_new_directory_learns_from_a_peer_that_older_releases_are_members(
-    run: Any, level: int
-) -> None:
-    async def test() -> None:
-        async with cluster("eu-1", "us-1", "us-2") as made:
-            node = await made.start("eu-1", **settings("a", level=1, is_new=True))
-            assert node.auth.needs_proof
-            await made.start("us-1", **settings("a", level=level))
-            await until(lambda: not node.auth.needs_proof)
-
-    run(test)
-
-
-@pytest.mark.parametrize("names", [("us-1",), ("us-1", "us-2")])
-@on_uvloop
-def test_a_refetch_takes_older_releases_only_at_the_addresses_of_most_peers(
-    run: Any, names: tuple[str, ...]
-) -> None:
-    async def test() -> None:
-        older = c.frame(c.BYE, c.Bye("format", "unknown frame kind 10"))
-        async with cluster("eu-1", *names) as made, answering(made, "us-1", older):
-            node = await made.start("eu-1", **settings("a", level=1, is_new=True, refetches=True))
-            await until(lambda: node.tried("us-1"))
-            assert "older release" in node.status()[0]["trouble"]
-            assert node.auth.needs_proof == (len(names) == 2)
 
     run(test)
 

@@ -23,7 +23,7 @@ from runtime.peers.test_peers import (  # noqa: F401
 )
 
 from ringleader.runtime.datadir.about import About
-from ringleader.runtime.datadir.level import NEWEST
+from ringleader.runtime.datadir.level import NEWEST, OLDEST
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers import dial_back
 
@@ -64,7 +64,7 @@ def test_a_copy_of_a_stopped_node_changes_nothing(run: Any, monkeypatch: Any) ->
                 bye = await copy.bye()
             assert bye.reason == "address"
             assert f"port {made.addresses['us-1'][1]}" in bye.text
-            assert (made.requests["eu-1"], eu.level.active) == ([], 1)
+            assert (made.requests["eu-1"], eu.level.active) == ([], OLDEST)
 
     run(test)
 

@@ -39,7 +39,7 @@ from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import Disks
 from ringleader.runtime.datadir.identity import Identity
-from ringleader.runtime.datadir.level import NEWEST, Level
+from ringleader.runtime.datadir.level import NEWEST, OLDEST, Level
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.host import Host
@@ -352,6 +352,7 @@ def hello(**changes: Any) -> bytes:
         "incarnation": 1,
         "wall_ms": 0,
         "cluster_id": Config(nodes=()).identity().cluster_id,
+        "about": About(OLDEST, OLDEST),
     }
     return c.frame(c.HELLO, c.Hello(**(plain | changes)))  # type: ignore[arg-type]
 
@@ -387,7 +388,8 @@ def test_two_nodes_exchange_messages_data_and_requests(run: Callable[[Test], Non
             eu.flush()
             us.flush()
             await until(lambda: len(answers) == 3 and made.messages["eu-1"])
-            assert made.messages["us-1"] == [
+            await until(lambda: len(made.messages["us-1"]) == 3)
+            assert sorted(made.messages["us-1"], key=lambda it: it[1]) == [  # groups take turns
                 *(("eu-1", 1, message) for message in sent),
                 ("eu-1", 2, TimeoutNow("eu-1", "us-1", 9)),
             ]
@@ -753,6 +755,7 @@ def test_a_slow_peer_costs_no_more_than_the_limit(run: Callable[[Test], None]) -
             limit = 5_000_000
             eu = await made.start("eu-1", queue_bytes_max=limit)
             await until(lambda: eu.connected("us-1"))
+            eu.dialer.peers["us-1"].outbox.open_wide()  # this peer answers no ping
             block = Block.pack(8, 5, [b"x" * 500_000])
             answers: list[c.PeerResponse] = []
             for number in range(100):
@@ -806,7 +809,7 @@ def test_requests_of_a_peer_that_takes_no_responses_are_refused(
             async with ByHand.to(made.addresses["eu-1"]) as us:
                 us.hello()
                 await us.next()
-                us.say(asked(0, 1000))
+                us.say(asked(1, 1000))
                 await until(lambda: counters.requests_in == 1000)
                 # All came in one frame; what was executed is what it could be expected to take.
                 executed = len(made.requests["eu-1"])
@@ -821,7 +824,7 @@ def test_requests_of_a_peer_that_takes_no_responses_are_refused(
                         statuses += [response.status for response in frame[1]]
                 assert statuses == ["done"] * executed + ["refused"] * (1000 - executed)
                 # Now it has taken them, and is served again.
-                us.say(asked(1000, 5))
+                us.say(asked(1001, 5))
                 await until(lambda: counters.responses_out == 1005)
                 assert counters.requests_refused == 1000 - executed
                 # What was on its way when it was refused some is for the router to refuse.
@@ -847,6 +850,7 @@ def test_long_responses_that_come_all_at_once(
                 eu.call("us-1", request(), answers.append)
             eu.flush()
             await until(lambda: len(made.requests["us-1"]) == 100)
+            us.dialer.peers["eu-1"].outbox.open_wide()  # so that they wait in the socket's buffer
             for number, (_, asked, respond) in enumerate(made.requests["us-1"]):
                 respond(c.PeerResponse(asked.id, "done", bytes(100_000 if number % 2 else 10)))
             assert respond.is_full
@@ -951,8 +955,17 @@ def test_a_response_too_large_for_any_frame(
 
 # --- the level ----------------------------------------------------------------------------------
 
+NEXT = OLDEST + 1
+
+
+@pytest.fixture
+def next_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the nodes know one more level."""
+    monkeypatch.setattr("ringleader.runtime.peers.hello.NEWEST", NEXT)
+
 
 @pytest.mark.daily("uvloop")
+@pytest.mark.usefixtures("next_release")
 def test_a_level_is_heard_before_what_is_written_at_it(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "us-1", "ap-1") as made:
@@ -965,24 +978,25 @@ def test_a_level_is_heard_before_what_is_written_at_it(run: Callable[[Test], Non
                 await made.start(name, level=Level(save=partial(save, name)))
             await made.connected()
             eu = made.nodes["eu-1"]
-            assert [about and about.level for about in eu.abouts().values()] == [1, 1]
-            eu.raise_level(2)
+            assert [about and about.level for about in eu.abouts().values()] == [OLDEST] * 2
+            eu.raise_level(NEXT)
             eu.send(1, [reply("eu-1", "us-1"), reply("eu-1", "ap-1")])
             eu.flush()
             await until(lambda: made.messages["us-1"] and made.messages["ap-1"])
             assert told == {"us-1": 0, "ap-1": 0}
-            await until(lambda: {a and a.level for a in eu.abouts().values()} == {2})
-            assert all(node.level.active == 2 for node in made.nodes.values())
+            await until(lambda: {a and a.level for a in eu.abouts().values()} == {NEXT})
+            assert all(node.level.active == NEXT for node in made.nodes.values())
             # One that was away hears of it when it comes back.
             await made.nodes["us-1"].stop()
             us = await made.start("us-1", level=Level())
             await until(lambda: us.connected("eu-1"))
-            assert us.level.active == 2
+            assert us.level.active == NEXT
 
     run(test)
 
 
 @pytest.mark.daily("uvloop")
+@pytest.mark.usefixtures("next_release")
 def test_a_level_that_rises_while_a_peer_is_dialled(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -995,16 +1009,16 @@ def test_a_level_that_rises_while_a_peer_is_dialled(run: Callable[[Test], None])
             us = await dialled
             first = await us.next()
             assert first is not None
-            assert first[1].about.level == 1
-            eu.raise_level(2)
-            us.hello(about=About(1, 2))
+            assert first[1].about.level == OLDEST
+            eu.raise_level(NEXT)
+            us.hello(about=About(OLDEST, NEXT))
             await until(lambda: eu.connected("us-1"))
             eu.send(1, [reply("eu-1", "us-1")])
             eu.flush()
             again = await us.next()
             assert again is not None
             assert again[0] == c.HELLO
-            assert again[1].about.level == 2
+            assert again[1].about.level == NEXT
             us.writer.close()
             server.close()
             await server.wait_closed()
@@ -1013,6 +1027,7 @@ def test_a_level_that_rises_while_a_peer_is_dialled(run: Callable[[Test], None])
 
 
 @pytest.mark.daily("uvloop")
+@pytest.mark.usefixtures("next_release")
 def test_a_release_that_does_not_know_the_level_is_refused(
     run: Callable[[Test], None], fast: None
 ) -> None:
@@ -1023,52 +1038,25 @@ def test_a_release_that_does_not_know_the_level_is_refused(
                 old.hello()
                 frame = await old.next()
                 assert frame is not None
-                assert frame[1].about == About(1, NEWEST)
-                eu.raise_level(2)
+                assert frame[1].about == About(OLDEST, NEXT)
+                eu.raise_level(NEXT)
                 bye = await old.bye()
                 assert bye.reason == "version"
-                assert bye.text == "'us-1' knows levels up to 1, and 2 is active: upgrade it"
+                assert f"'us-1' knows levels up to {OLDEST}, and {NEXT} is active" in bye.text
             async with ByHand.to(made.addresses["eu-1"]) as old:
                 old.hello()
                 assert (await old.bye()).reason == "version"
             async with ByHand.to(made.addresses["eu-1"]) as new:
-                new.hello(about=About(1, 2))
+                new.hello(about=About(OLDEST, NEXT))
                 frame = await new.next()
                 assert frame is not None
-                assert frame[1].about.level == 2
+                assert frame[1].about.level == NEXT
 
     run(test)
 
 
 @pytest.mark.daily("uvloop")
-def test_a_release_without_levels_hears_one_hello(
-    run: Callable[[Test], None], tmp_path: Path
-) -> None:
-    """It takes a second one for an error, and closes the connection."""
-
-    async def test() -> None:
-        async with cluster("eu-1", "us-1") as made:
-            made.config().identity().claim(tmp_path, "eu-1")
-            disks = Disks(
-                tmp_path, "eu-1", [("eu-1", "us-1")], Refetch(tmp_path), has_all_records=True
-            )
-            eu = await made.start("eu-1", disks=disks)
-            async with ByHand.to(made.addresses["eu-1"]) as old:
-                old.hello()
-                first = await old.next()
-                assert first is not None
-                assert first[0] == c.HELLO
-                disks.admit({})  # what it says of itself changes
-                eu.announce()
-                old.say(c.frame(c.PING, c.Ping(1, False)))
-                frame = await old.next()
-                assert frame is not None
-                assert frame[0] == c.PONG
-
-    run(test)
-
-
-@pytest.mark.daily("uvloop")
+@pytest.mark.usefixtures("next_release")
 def test_a_node_of_another_cluster_raises_no_level(
     run: Callable[[Test], None], tmp_path: Path
 ) -> None:
@@ -1082,14 +1070,15 @@ def test_a_node_of_another_cluster_raises_no_level(
             disks.record_hello("us-1", About(disk=b"o" * 16))
             eu = await made.start("eu-1", disks=disks)
             async with ByHand.to(made.addresses["eu-1"]) as other:
-                other.hello(about=About(NEWEST, NEWEST, disk=b"n" * 16))
+                other.hello(about=About(NEXT, NEXT, disk=b"n" * 16))
                 assert (await other.bye()).reason == "disk"
-            assert eu.level.active == 1
+            assert eu.level.active == OLDEST
 
     run(test)
 
 
 @pytest.mark.daily("uvloop")
+@pytest.mark.usefixtures("next_release")
 def test_a_level_that_cannot_be_recorded_is_not_followed(run: Callable[[Test], None]) -> None:
     def full(to: int) -> None:
         raise OSError(28, "No space left on device")
@@ -1098,11 +1087,11 @@ def test_a_level_that_cannot_be_recorded_is_not_followed(run: Callable[[Test], N
         async with cluster("us-1", "eu-1") as made:
             eu = await made.start("eu-1", level=Level(save=full))
             async with ByHand.to(made.addresses["eu-1"]) as us:
-                us.hello(about=About(2, 2))
+                us.hello(about=About(NEXT, NEXT))
                 bye = await us.bye()
                 assert bye.reason == "record"
                 assert "No space left" in bye.text
-            assert eu.level.active == 1
+            assert eu.level.active == OLDEST
 
     run(test)
 
@@ -1121,6 +1110,7 @@ def test_a_level_that_cannot_be_recorded_is_not_followed(run: Callable[[Test], N
         ({"name": "eu-1"}, "self"),
         ({"to": "ap-1"}, "misdirected"),
         ({"about": About(NEWEST + 1, NEWEST + 1)}, "version"),
+        ({"about": About(OLDEST - 1, OLDEST - 1)}, "version"),
     ],
 )
 def test_a_hello_that_is_refused(
@@ -1605,7 +1595,7 @@ def test_a_loop_that_stood_still_closes_nothing(run: Callable[[Test], None], fas
 @on_uvloop
 @pytest.mark.parametrize("seed", range(3))
 def test_whatever_happens(run: Callable[[Test], None], fast: None, seed: int) -> None:
-    """Nodes stop, start, are cut off and healed: between two nodes everything comes in order and
+    """Nodes stop, start, are cut off and healed: a group's messages come in order and
     once, each call has one outcome, and in the end all is as it was."""
     chance = random.Random(seed)
 
@@ -1621,7 +1611,7 @@ def test_whatever_happens(run: Callable[[Test], None], fast: None, seed: int) ->
                         sent += 1
                         size = chance.choice([1, 1, 1, 100_000])
                         block = Block.pack(8, 5, [b"x" * size])
-                        node.send(sent, [AppendEntries(name, peer, 5, 7, 5, 7, sent, block)])
+                        node.send(sent % 5, [AppendEntries(name, peer, 5, 7, 5, 7, sent, block)])
                         outcome = outcomes.setdefault(sent, [])
                         node.call(peer, request(b"%d" % sent, budget_ms=1000), outcome.append)
                     node.flush()
@@ -1652,8 +1642,8 @@ def test_whatever_happens(run: Callable[[Test], None], fast: None, seed: int) ->
                 if outcome[0].status == "done"
             )
             for got in made.messages.values():
-                for peer in {peer for peer, _, _ in got}:
-                    rounds = [message.round for sender, _, message in got if sender == peer]
+                for source in {it[:2] for it in got}:
+                    rounds = [it[2].round for it in got if it[:2] == source]
                     assert rounds == sorted(set(rounds))
             before = {name: len(got) for name, got in made.messages.items()}
             for name, node in made.nodes.items():
@@ -1794,7 +1784,7 @@ def test_mutual_tls(run: Callable[[Test], None], certificates: Path) -> None:
             await until(lambda: len(answers) == 2, seconds=25)
             assert {(each.status, len(each.reply)) for each in answers} == {("done", 1_000_000)}
             for peer in ("us-1", "ap-1"):
-                assert len(made.messages[peer]) == 5
+                await until(lambda peer=peer: len(made.messages[peer]) == 5, seconds=25)
                 assert made.messages[peer][0][2].block == block
 
     run(test)

@@ -10,8 +10,6 @@ import pytest
 from runtime.peers import test_peers
 from runtime.peers.test_peers import Test, cluster, echo, request, until
 
-from ringleader._internal import features
-from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers import tunnels
 
@@ -21,12 +19,10 @@ run, logged = test_peers.run, test_peers.logged
 NAMES = ("eu-1", "us-1", "ap-1")
 
 
-async def start(made: Any, level: int = features.LINKS) -> list[Any]:
+async def start(made: Any) -> list[Any]:
     """Start three nodes, of which the first two do not reach each other."""
     nodes = [
-        await made.start(
-            name, level=Level(level), answers=echo, has_own_timer=False, check_seconds=0.01
-        )
+        await made.start(name, answers=echo, has_own_timer=False, check_seconds=0.01)
         for name in made.names
     ]
     await made.connected()
@@ -100,26 +96,6 @@ def test_a_detour_moves_to_another_relay(run: Callable[[Test], None], is_orderly
             await checked(nodes, lambda: len(answers) == 2 and peer.relays != (first.name,))
             assert [it.status for it in answers] == ["done", "done"]
             assert len(made.requests["us-1"]) == 2
-
-    run(test)
-
-
-@pytest.mark.daily("uvloop")
-def test_no_detour_is_asked_for_before_the_upgrade_is_finished(run: Callable[[Test], None]) -> None:
-    async def test() -> None:
-        async with cluster(*NAMES) as made:
-            eu, _, ap = nodes = await start(made, features.LINKS - 1)
-            answers: list[c.PeerResponse] = []
-            eu.call("us-1", request(b"GET", b"k"), answers.append)
-            while not answers:
-                for node in nodes:
-                    node.flush()
-                    node.tick()
-                    node.check()
-                await asyncio.sleep(0.02)
-            assert answers[0].status == "lost"
-            assert not ap.counters("eu-1").bytes_relayed
-            assert ap.dialer.peers["eu-1"].routes is None
 
     run(test)
 

@@ -15,11 +15,9 @@ from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.routing.relay import NO_SHARD
 
 
-def started(consensus: str = "raft", level: int = 5) -> NodeGroup:
+def started(consensus: str = "raft") -> NodeGroup:
     group = NodeGroup([("a", "b")], consensus)
     group.rtts_ms = {"a": 80.0, "b": 0.3}
-    for node in group.nodes.values():
-        node.router.relay.level.active = level
     group.lead("a")
     group["a"].ask("SET", "k", "0")
     group["c"].origin.readonly = True
@@ -45,12 +43,6 @@ def test_the_nearest_replica_answers(group: NodeGroup) -> None:
         group.settle()
         assert got == [[b"0"], [b"0"]]
         group.tick(600)
-
-
-def test_older_nodes_get_no_new_request() -> None:
-    group = started(level=4)
-    group["c"].ask("GET", "k")
-    assert [(to, request.args[0]) for _, to, request, _ in group.wire] == [("a", b"GET")]
 
 
 def test_the_leader_answers_for_a_stale_replica(group: NodeGroup) -> None:

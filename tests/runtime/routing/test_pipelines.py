@@ -10,10 +10,8 @@ import msgspec
 import pytest
 from support.node_group import NAMES, Answer, Node, NodeGroup
 
-from ringleader._internal import features
 from ringleader.limits import PEER_PIPELINE_COMMANDS_MAX
 from ringleader.runtime.base.replies import ReplyError, pack
-from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups import replica as replica_module
 from ringleader.runtime.groups.replica import BUSY
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
@@ -25,11 +23,10 @@ from ringleader.runtime.routing.router import FULL
 _encode = msgspec.msgpack.encode
 
 
-def started(level: int = features.PIPELINES, consensus: str = "raft") -> NodeGroup:
-    """Return three nodes at this feature level, of which "a" leads."""
+def started(consensus: str = "raft") -> NodeGroup:
+    """Return three nodes, of which "a" leads."""
     group = NodeGroup(consensus=consensus)
     for node in group.nodes.values():
-        node.router.relay.level = Level(level)
         node.router.needs_id = lambda command, number: False
     group.lead("a")
     return group
@@ -59,11 +56,10 @@ def value(group: NodeGroup) -> bytes:
     return bytes(read[0] or b"")
 
 
-@pytest.mark.parametrize(("level", "requests"), [(4, 5), (5, 1)])
-def test_a_pipeline_is_one_request_from_level_5_on(level: int, requests: int) -> None:
-    group = started(level)
+def test_a_pipeline_is_one_request() -> None:
+    group = started()
     got = send(group["b"], "SET k v", "INCR k", "INCR n", "HINCRBYFLOAT h f 1.5", "SETNX k w")
-    assert len(group.wire) == requests
+    assert len(group.wire) == 1
     read = group["b"].ask("GET", "n")
     group.settle()
     error = ReplyError("ERR value is not an integer or out of range")

@@ -8,7 +8,6 @@ import pytest
 from support.injection import patched
 from support.node_group import NAMES, Answer, NodeGroup
 
-from ringleader._internal import features
 from ringleader.consensus.ready import BytesSource
 from ringleader.limits import SESSION_IDLE_MS, SESSION_RESULTS_MAX
 from ringleader.runtime.base.replies import pack
@@ -28,9 +27,9 @@ from ringleader.services.store.machine.store import Store
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
-def cluster(consensus: str = "raft", level: int = features.REQUEST_SERIES) -> NodeGroup:
+def cluster(consensus: str = "raft") -> NodeGroup:
     """Keys that begin with "1" are in database 1. "a" leads, and "c" has sessions."""
-    group = NodeGroup((NAMES, NAMES), consensus, level=level)
+    group = NodeGroup((NAMES, NAMES), consensus)
     for node in group.nodes.values():
         node.router.use_map(group.hosts, [0] * 16384, [0, 0], {1: 1})
         node.router.requests.wake = lambda: None
@@ -100,14 +99,6 @@ def test_a_transaction_is_answered_with_its_reads_by_a_former_follower() -> None
     group["c"].router.execute(Origin(0.0), find(b"EXEC"), args, 0, answer)
     lose_the_replies(group)
     assert answer.got == [[1, b"1"]]
-
-
-def test_below_level_10_only_the_writes_among_reads_have_no_id() -> None:
-    group = cluster(level=9)
-    got = [group["c"].ask(*it) for it in (("INCR", "1n"), ("GET", "1n"))]
-    lone = group["c"].ask("INCR", "n", origin=Origin(0.0))
-    lose_the_replies(group)
-    assert (got[0], lone) == ([UNCERTAIN], [1])
 
 
 def test_the_own_writes_of_a_leader_in_database_0_get_no_id() -> None:
@@ -209,8 +200,8 @@ def test_the_reads_after_the_last_write_stop_being_recorded() -> None:
     assert got == [[None], [b"v"], [b"v"]]
 
 
-def test_without_an_answer_the_commands_held_behind_a_request_are_not_executed() -> None:
-    group, answer, overdue = cluster(level=9), Answer(), []
+def test_without_an_answer_a_series_is_uncertain_and_a_pop_is_repeated() -> None:
+    group, answer, overdue = cluster(), Answer(), []
     done(group, "RPUSH", "1q", "x", "y")
     gone = Origin(0.0)
     args = [b"LPOP", b"1q"]
@@ -225,14 +216,14 @@ def test_without_an_answer_the_commands_held_behind_a_request_are_not_executed()
     group.mute.clear()
     group.cut("c")
     group.tick(250)
-    assert (first, second, answer.got, overdue) == ([UNCERTAIN], [SKIPPED], [], [1])
+    assert (first, second, answer.got, overdue) == ([UNCERTAIN], [UNCERTAIN], [], [1])
     group.cuts.clear()
     group.tick(60)
-    assert (answer.got, done(group, "GET", "1n"), router.uncertain) == ([b"x"], [b"1"], 1)
+    assert (answer.got, done(group, "GET", "1n"), router.uncertain) == ([b"x"], [b"2"], 2)
 
 
 def test_a_lost_shard_of_database_0_fails_no_command_for_another() -> None:
-    group, answer = NodeGroup((("a",), ("b", "c")), level=5), Answer()
+    group, answer = NodeGroup((("a",), ("b", "c"))), Answer()
     group.lead("b", 1)
     group["a"].up = False
     client = group["c"]
@@ -292,7 +283,7 @@ def test_more_requests_than_a_session_has_records_wait_their_turn() -> None:
 
 @pytest.mark.parametrize("was_executed", [False, True])
 def test_a_repeat_asks_the_shard_that_was_split_first(was_executed: bool) -> None:
-    group = NodeGroup((NAMES, NAMES), level=5)
+    group = NodeGroup((NAMES, NAMES))
     for node in group.nodes.values():
         node.router.use_map(group.hosts, [0] * 16384, [0, 0])
         node.router._finish_splits()  # shard 1 stands by, without slots
@@ -353,7 +344,7 @@ def test_restored_shards_begin_a_chain_and_sessions_of_their_own(consensus: str)
     the new requests."""
     old = cluster(consensus)
     assert done(old, "INCR", "1n") + done(old, "INCR", "1n") == [1, 2]
-    group = NodeGroup((NAMES, NAMES), consensus, level=5)
+    group = NodeGroup((NAMES, NAMES), consensus)
     for node in group.nodes.values():
         node.shards[1].machine.restore(BytesSource(store(old).snapshot()))
         node.router.use_map(group.hosts, [0] * 16384, [0, 0], {1: 1})

@@ -19,8 +19,8 @@ from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
 
 
-def started(consensus="raft", level=6, rtt_ms=0.3):
-    group = NodeGroup(consensus=consensus, level=level)
+def started(consensus="raft", rtt_ms=0.3):
+    group = NodeGroup(consensus=consensus)
     group.rtts_ms = dict.fromkeys("abc", rtt_ms)
     group.lead("a")
     group["a"].ask("SET", "k", "v")
@@ -61,7 +61,7 @@ def test_a_request_has_a_bounded_number_of_keys(group):
     assert got == [[b"v"]] * (SHARED_GETS_MAX + 1)
 
 
-@pytest.mark.parametrize("more", [{"level": 5}, {"rtt_ms": 40.0}])
+@pytest.mark.parametrize("more", [{"rtt_ms": 40.0}])
 def test_older_and_distant_leaders_get_single_commands(more):
     group = started(**more)
     gets(group, "k", "k")

@@ -32,7 +32,7 @@ assert slot_of(b"b") < MIDDLE <= slot_of(b"a")
 
 class Client:
     def __init__(self, group: Splitting, name: str) -> None:
-        level = Level(max(4, group.level))
+        level = Level()
         cluster: Any = SimpleNamespace(name=name, level=level, is_hidden=lambda name: False)
         self.group = group
         self.session = RedisSession(
@@ -64,11 +64,9 @@ class Client:
 class Splitting(NodeGroup):
     """Shard 0, led by "a"; and the steps of its split."""
 
-    def __init__(
-        self, holders: tuple[str, ...] = NAMES, consensus: str = "raft", level: int = 1
-    ) -> None:
+    def __init__(self, holders: tuple[str, ...] = NAMES, consensus: str = "raft") -> None:
         self.states: list[ServerState[RedisSession]] = []
-        super().__init__([holders], consensus, level)
+        super().__init__([holders], consensus)
         self.hosts = [holders, holders]
         self.parent: Any = self.lead("a")
         for node in self.nodes.values():
@@ -83,9 +81,9 @@ class Splitting(NodeGroup):
         super().tick(count)
 
     def _tick_states(self) -> None:
-        if self.level >= 5:  # a coordinator begins nothing on a shard whose leader is unknown
-            for node, peer in permutations(self.nodes.values(), 2):
-                node.router.leaders.learn_claims(peer.name, peer.router.leaders.claims())
+        # A coordinator begins nothing on a shard whose leader is unknown.
+        for node, peer in permutations(self.nodes.values(), 2):
+            node.router.leaders.learn_claims(peer.name, peer.router.leaders.claims())
         for state in self.states:
             state.transactions.tick()
             state.blocking.tick()
@@ -156,7 +154,7 @@ COMMANDS = (
     "EXISTS {x} {y}",
     "MULTI;APPEND {x} {n};GET {x};EXEC",
 )
-#: These need level 5 once the split has come between their keys.
+#: These become transactions across shards once the split has come between their keys.
 ACROSS_SHARDS = (
     "MULTI;APPEND {x} {n};MGET {x} {y};APPEND {y} {n};EXEC",
     "WATCH {x} {y};APPEND {y} {n};MULTI;DEL {x};EXEC",
@@ -172,14 +170,14 @@ OVER_ALL_KEYS = ("DBSIZE", "FLUSHDB", "KEYS {x}", "CLUSTER COUNTKEYSINSLOT {slot
 @pytest.mark.soak
 @pytest.mark.daily(every=11)
 @pytest.mark.ci(every=11)
-@pytest.mark.parametrize("level", [1, 5])
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("seed", range(12))
 def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(
-    seed: int, consensus: str, level: int
+    seed: int,
+    consensus: str,
 ) -> None:
     random = Random(seed)
-    group = Splitting(NAMES if seed % 4 else ("a", "b"), consensus, level)
+    group = Splitting(NAMES if seed % 4 else ("a", "b"), consensus)
     is_alone = seed % 2
     for name in NAMES:
         Client(group, name)  # its state serves the waits of blocking commands
@@ -194,9 +192,7 @@ def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(
         for name, client in clients.items():
             for _ in range(random.randint(0, 2) if turn < 90 else 0):
                 x, y = (f"{{{random.choice((LOW, HIGH))}}}{name}" for _ in range(2))
-                form = random.choice(
-                    COMMANDS + OVER_ALL_KEYS * is_alone + ACROSS_SHARDS * (level == 5)
-                )
+                form = random.choice(COMMANDS + OVER_ALL_KEYS * is_alone + ACROSS_SHARDS)
                 lines = form.format(x=x, y=y, n=turn, slot=slot_of(x.encode())).split(";")
                 sent[name] += lines
                 client.send(*lines)
@@ -206,7 +202,7 @@ def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(
             break
     for name, client in clients.items():
         assert group[name].router.shard_count == 2
-        assert client.replies() == Client(Splitting(level=level), "a").ask(*sent[name])
+        assert client.replies() == Client(Splitting(), "a").ask(*sent[name])
 
 
 @pytest.fixture
@@ -283,26 +279,6 @@ def test_a_watch_and_an_open_transaction_outlive_it(
     assert client.ask("EXEC", f"GET {key}") == expected
 
 
-@pytest.mark.parametrize(
-    ("before", "after", "error"),
-    [
-        (f"MULTI;DEL {LOW};DEL {HIGH}", "EXEC", "-CROSSSLOT"),
-        (f"MULTI;DEL {LOW};DEL {HIGH};EXEC", "PING", "-CROSSSLOT"),
-        (f"WATCH {LOW} {HIGH};MULTI;DEL {LOW}", "EXEC", "-CROSSSLOT"),
-        (f"MSETNX {{{LOW}}}x 1 {{{HIGH}}}x 1", "PING", "-CROSSSLOT"),
-        (f"MULTI;DEL {LOW};FLUSHDB;EXEC", "PING", "-TRYAGAIN a shard was split"),
-    ],
-)
-def test_what_cannot_be_atomic_any_more_does_nothing(
-    group: Splitting, before: str, after: str, error: str
-) -> None:
-    client = Client(group, "c")
-    client.send(*before.split(";"))
-    group.split()
-    assert error in client.ask(after)
-    assert client.ask("DBSIZE") == ":2"
-
-
 @pytest.mark.parametrize("name", ["a", "c"])
 @pytest.mark.parametrize(
     ("lines", "expected"),
@@ -316,11 +292,9 @@ def test_what_cannot_be_atomic_any_more_does_nothing(
         ("RPOPLPUSH {a}list b;LPOP b", "$1 e $1 e"),
     ],
 )
-def test_from_level_5_a_split_between_the_keys_is_invisible(
-    name: str, lines: str, expected: str
-) -> None:
+def test_a_split_between_the_keys_is_invisible(name: str, lines: str, expected: str) -> None:
     """The client's node sends the command to the old shard, and hears of the split only then."""
-    group = Splitting(level=5)
+    group = Splitting()
     client = Client(group, name)
     client.ask("RPUSH {a}list e")
     group.split(told=tuple(set(NAMES) - {name}))
@@ -370,10 +344,10 @@ def test_a_scan_finds_every_key(group: Splitting, split_at: int) -> None:
 def test_cursors_follow_the_slots_whatever_the_numbers() -> None:
     order = [0, 4, 2, 6, 1, 7, 3, 5]
     table = [number for number in order for _ in range(SLOTS // 8)]
-    ends = [cursors.following(number, 0, table, 4) for number in order]
-    assert [cursors.decode(each, table, 4) for each in ends[:-1]] == [(n, 0) for n in order[1:]]
+    ends = [cursors.following(number, 0, table) for number in order]
+    assert [cursors.decode(each, table) for each in ends[:-1]] == [(n, 0) for n in order[1:]]
     assert ends[-1] == 0
-    assert cursors.decode(cursors.following(7, 2**47, table, 4), SHARD_OF_SLOT, 4) == (1, 0)
+    assert cursors.decode(cursors.following(7, 2**47, table), SHARD_OF_SLOT) == (1, 0)
 
 
 @pytest.mark.parametrize("mode", ["READWRITE", "READONLY"])

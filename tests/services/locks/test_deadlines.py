@@ -57,15 +57,6 @@ def test_a_silent_client_gains_from_the_first_election_only(every_s: int, most_s
     assert 10 <= took_s <= most_s
 
 
-def test_below_level_5_nothing_new_is_written_and_stalls_are_still_excused() -> None:
-    lone = Lone(level=lambda: 4)
-    lone.connect(timeout_ms=10_000).close()
-    assert 9.5 <= uptime_until(lone, lambda: not lone.machine.sessions, stall, 2) <= 10.5
-    kinds = {type(each) for batch in lone.log for each in c.BATCH.decode(batch)[1]}
-    assert kinds == {c.Lead, c.Open, c.Expire}
-    assert lone.machine.snapshot().startswith(b"\x97\x01")
-
-
 def test_clients_that_ping_in_time_cost_no_writes(lone: Lone, ann: Client) -> None:
     before = len(lone.log)
     lone.wait(10)

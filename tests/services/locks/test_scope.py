@@ -24,7 +24,7 @@ def logged_in(lone: Lone, credential: str = "ann:secret") -> Client:
 
 def cell() -> tuple[Lone, Client, Client]:
     """Return a cell, the user "default", and the user "ann", who has /apps/ann."""
-    lone = Lone(password=b"sesame", level=lambda: 7)
+    lone = Lone(password=b"sesame")
     set_user(lone, "on >secret locks=/apps/ann")
     admin = logged_in(lone, "default:sesame")
     admin.do(f.create("/lock", b"hidden"))

@@ -34,7 +34,7 @@ ODD_BYTES = [b"", b"/", b"a", b"//a", b"/a/", b"/a", b"/c", b"/\xff", b"/zookeep
 
 def fresh() -> Lone:
     # The stored sessions have the passwords of seed 1.
-    return Lone(seed=2, all_words=True, level=lambda: 7)
+    return Lone(seed=2, all_words=True)
 
 
 def opened(snapshot: bytes = SNAPSHOT) -> Lone:

@@ -9,7 +9,6 @@ from services.locks import frames as f
 from services.locks.lone import Client, Lone
 
 from ringleader import limits
-from ringleader._internal import features
 from ringleader.locks.jute import Code, Op
 from ringleader.services.locks import commands as c
 
@@ -181,17 +180,13 @@ def test_a_client_that_does_not_read(ann: Client, bob: Client) -> None:
     assert len(ann.replies()) == 99
 
 
-def test_children_may_have_more_names_as_soon_as_the_level_allows_it() -> None:
-    level, fitting = 7, limits.CELL_LISTING_BYTES_MAX // 4000
-    lone = Lone(bounds=c.Bounds(listing_bytes_max=4000 * (fitting + 1)), level=lambda: level)
+def test_children_may_have_more_names_than_one_reply_holds() -> None:
+    fitting = limits.CELL_LISTING_BYTES_MAX // 4000
+    lone = Lone(bounds=c.Bounds(listing_bytes_max=4000 * (fitting + 1)))
     ann = lone.connect()
     ann.do(f.create("/q"))
-    *first, more, last = (f.create(f"/q/{number:03996}") for number in range(fitting + 2))
+    *first, last = (f.create(f"/q/{number:03996}") for number in range(fitting + 2))
     ann.do(*first)
-    refused(ann, more)
-    level = features.LONG_LISTINGS
-    lone.wait(1)
-    ann.do(more)
     refused(ann, last)
     assert len(ann.names("/q")) == fitting + 1
     lone.restart()

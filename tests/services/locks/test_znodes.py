@@ -266,7 +266,7 @@ def test_a_new_quota_counts_what_is_there(ann: Client, others: int) -> None:
 
 @pytest.mark.parametrize("sequence", [1, 5_000_000, 2**30 + 7, 2**31 - 2])
 def test_a_sequence_number_can_only_be_raised(sequence: int) -> None:
-    lone = Lone(level=lambda: 7)
+    lone = Lone()
     ann = lone.connect()
     ann.do(f.create("/q"), f.create("/q/old"), f.pack(Op.ADVANCE, "/q", sequence))
     ann.do(f.pack(Op.ADVANCE, "/q", 0))
@@ -277,14 +277,10 @@ def test_a_sequence_number_can_only_be_raised(sequence: int) -> None:
 
 
 def test_refusals_to_raise_a_sequence_number() -> None:
-    level = 6
-    lone = Lone(level=lambda: level)
+    lone = Lone()
     ann = lone.connect()
     ann.do(f.create("/q"), f.create("/fixed", acl=f.acl((31 - acl.CREATE, "world:anyone"))))
-    before, entries = lone.contents(), len(lone.log)
-    assert ann.code(f.pack(Op.ADVANCE, "/q", 9)) == Code.UNIMPLEMENTED
-    assert len(lone.log) == entries
-    level = 7
+    before = lone.contents()
     assert ann.code(f.pack(Op.ADVANCE, "/q", -1)) == Code.BAD_ARGUMENTS
     assert ann.code(f.pack(Op.ADVANCE, "/fixed", 9)) == Code.NO_AUTH
     assert ann.code(f.pack(Op.ADVANCE, "/missing", 9)) == Code.NO_NODE

@@ -16,7 +16,7 @@ from services.objects.test_live_copies import Job, Point, tiny  # noqa: F401
 from support.scale import seeds
 
 from ringleader.errors import DeadlineExceeded, StateError
-from ringleader.limits import LEVEL_MAX, OBJECT_BATCH_BYTES
+from ringleader.limits import OBJECT_BATCH_BYTES
 from ringleader.replicated import Table, TableSet, command
 from ringleader.runtime.groups.sessions import Session
 from ringleader.services.objects import pages
@@ -94,7 +94,6 @@ class Leader:
         self.draft = Draft(1, Rows({}), catalog.bind({}, may_lag=False), (0, 0), {})
         self.model = self.draft.binding.models[""]
         self._machine: Any = SimpleNamespace(
-            level=lambda: LEVEL_MAX,
             claim=0,
             catalog=catalog,
             lock=threading.Lock(),

@@ -213,7 +213,8 @@ def test_the_status_names_a_damaged_table_until_it_is_mended(tmp_path: Path, cou
         assert not run(member, lambda it: sell_twice(it, count))
     with replicate(show_of(SINGLE), directory=tmp_path) as member:
         warning = run(member, lambda it: len(it.seats))
-        assert f"Show.seats of the object 'gala' has a damaged table, in which {count} " in warning
+        assert f"Show.seats of an object has a damaged table, in which {count} " in warning
+        assert warning.endswith("(the object 'gala')")
         run(member, lambda it: setattr(it, "seats", it.seats.copy()))
         values: list[int] = []
         assert not run(member, lambda it: values.extend(it.seats.values()))

@@ -33,7 +33,7 @@ import pytest
 from services.objects.test_live_copies import Stored
 
 from ringleader import HashRing, Node
-from ringleader.errors import ArgumentError, SchemaError, StateError, VersionError
+from ringleader.errors import ArgumentError, SchemaError, VersionError
 from ringleader.services.objects import entries, results
 from ringleader.services.objects.codec import Misfit, codec_of
 from ringleader.services.objects.copies import LiveCopy
@@ -166,13 +166,6 @@ NEWER_VALUES: list[tuple[Any, Any]] = [
 @pytest.mark.parametrize(("kind", "value"), NEWER_VALUES, ids=lambda it: str(it)[:30])
 def test_a_newer_value_survives(kind: Any, value: Any) -> None:
     assert repr(stored_and_loaded(kind, value)) == repr(value)
-
-
-def test_a_large_integer_is_not_stored_before_level_7() -> None:
-    for kind, value in ((int, 2**64), (list[int], [2**64]), (tuple[int, ...], (2**64,))):
-        stored = Stored(Model(holding(kind, kind), ""), level=6)
-        with pytest.raises(StateError, match="more than 64 bits, which needs feature level 7"):
-            stored.call("put", value)
 
 
 @pytest.mark.ci
@@ -309,9 +302,13 @@ class Boxed(Box[int]):
     pass
 
 
-def test_a_class_that_only_replay_supports_is_replayed() -> None:
+def test_a_class_that_only_replay_supports_must_ask_for_it() -> None:
     """The codec does not follow the type variables of a base class, but msgspec does."""
-    catalog = Catalog(holding(list[Boxed], list))
+    cls = holding(list[Boxed], list)
+    with pytest.raises(SchemaError, match=r"Thing\.part\.item.*`__replay__ = True`"):
+        Catalog(cls)
+    cls.__replay__ = True
+    catalog = Catalog(cls)
     assert catalog.wants_replay
     assert "Thing.part.item" in catalog.why_replayed
 
@@ -435,8 +432,6 @@ def test_stored_values_outlast_new_defaults_removed_fields_and_wider_types() -> 
     )
     wider = ("size", float | None, 0.0), ("id", int | str, 0), ("rank", int, 2)
     last: Any = items(*wider, __removed__=("note",))
-    with pytest.raises(VersionError, match="needs feature level 7"):
-        restart(stored, last, outline, level=6)
     outline = restart(stored, last, outline)
     assert repr(stored.call("get")) == "{'a': Item(size=3.0, id=7, rank=1)}"
     assert restart(stored, items(*wider), outline) == outline  # the shard remembers the removal
@@ -451,10 +446,9 @@ def test_a_new_default_is_for_new_objects_only() -> None:
     stored.rows = dict(stored.model.default_rows)
     outline = restart(stored, thing(SIZE, ("rank", int, 1)), stored.model.stored)
     newest = thing(("size", int, 5), ("rank", int, 2))
-    assert restart(stored, newest, outline, level=6) == outline
+    assert restart(stored, newest, outline) == outline
     assert vars(stored.loaded()) == {"size": 0, "rank": 1}
     assert vars(Stored(stored.model).loaded()) == {"size": 5, "rank": 2}
-    assert not stored.model.may_drop
     with pytest.raises(VersionError, match="objects would get that were dropped"):
         restart(stored, newest, outline, dropped=[""])
 
@@ -471,7 +465,7 @@ def test_a_new_default_within_a_record_is_refused_for_dropped_objects() -> None:
 
 @pytest.mark.parametrize("is_running", [False, True])
 def test_a_replica_refuses_a_new_default_once_its_log_drops_an_object(is_running: bool) -> None:
-    machine = ObjectMachine(Catalog(thing(("size", int, 3))), level=lambda: 7)
+    machine = ObjectMachine(Catalog(thing(("size", int, 3))))
 
     def apply(header: Any, *commands: Any) -> None:
         entry: Any = [(machine.index + 1, entries.encode_entry(0, header, [*commands]))]

@@ -108,8 +108,7 @@ CHANGES: list[Any] = [
 @pytest.mark.parametrize("seed", seeds(range(2), soak=40))
 def test_a_stored_container_behaves_like_one_of_an_ordinary_instance(seed: int) -> None:
     random, plain, stored = Random(seed), Large(), Stored(MODEL)
-    for turn in range(200):
-        stored.level = 7 if turn >= 120 * (seed % 2) else 6
+    for _ in range(200):
         steps = [(random.choice(CHANGES), random.randrange(40)) for _ in range(random.randrange(7))]
         outcomes: list[str] = []
 
@@ -117,13 +116,13 @@ def test_a_stored_container_behaves_like_one_of_an_ordinary_instance(seed: int) 
             outcomes.append([repr(step(large, n)) for step, n in steps])
 
         if random.random() < 0.1:
-            stored.do(change, "look")
+            change(after := copy.deepcopy(plain))
+            assert stored.is_refused(change) == (repr(after) != repr(plain))
         else:
             change(plain)
             stored.do(change)
             assert outcomes[0] == outcomes[1]
         assert repr(stored.loaded()) == repr(plain)
-        assert stored.level >= 7 or min(id for _, id in stored.rows or [("", 0)]) >= -1
     assert stored.call("everything") == (plain.jobs, {*plain.seen}, deque(plain.recent))
     assert stored.call("numbers") == [*plain.recent]
 
@@ -189,7 +188,7 @@ def test_a_container_claims_no_plain_type_and_ends_with_its_call(count: int) -> 
             [large.seen.add(-1 - it) for it in large.seen]
         kept.append(pickle.loads(pickle.dumps(copy.deepcopy(large.jobs.copy()))))
 
-    stored.do(use, "look")
+    assert stored.is_refused(use)
     assert len(kept.pop()) == count
     for container in kept:
         with pytest.raises(RuntimeError, match="after its call had ended"):
@@ -245,7 +244,7 @@ def large() -> Any:
 def test_one_item_reads_and_writes_little_also_on_a_new_leader(step: Any, large: Any) -> None:
     model, counted, STEPS[:] = Model(Large, ""), CountedRows(large), [step]
     method = model.methods["run"]
-    _, edits = LiveCopy(model, "", RowView(counted), 7).call(method, method.pack((), {}))
+    _, edits = LiveCopy(model, "", RowView(counted)).call(method, method.pack((), {}))
     assert 0 < sum(len(data or b"") for data in (edits or {}).values()) < 2500
     assert counted.bytes_read < 12_000
 
@@ -493,17 +492,6 @@ def test_an_assignment_without_a_scan_logs_only_the_difference() -> None:
     (stored := Stored(MODEL)).do(lambda it: it.seen.update(range(5000)))
     stored.do(lambda it: setattr(it, "seen", TableSet(range(1, 5000))))
     assert stored.written_bytes() < 2500
-
-
-@pytest.mark.parametrize("place", [0, 1])
-def test_a_cursor_that_level_6_would_lose_is_refused(place: int) -> None:
-    def step(sweeps: Sweeps) -> None:
-        (own := sweeps.place(place)).keys = TableSet(range(9))
-        own.keys.remove(0)
-        own.cursor, _ = own.keys.scan(None, 3)
-
-    with pytest.raises(StateError, match=r"keys was .*scanned.* upgrade"):
-        Stored(Model(Sweeps, ""), level=6).do(step)
 
 
 def test_a_set_may_stand_to_the_right_of_each_operator() -> None:

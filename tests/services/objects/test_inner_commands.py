@@ -85,12 +85,13 @@ def test_a_failure_undoes_only_the_inner_call(step: Any, name: str) -> None:
     (stored := Stored()).do(lambda it: plain.fill(it, 70))
     (expected := stored.loaded()).seen.add(-1)
     seen = []
-    stored.do(lambda it: (it.seen.add(-1), step(it), seen.append(plain.text(it))), name)
+    with pytest.raises(StateError, match="`seen`") if name == "look" else contextlib.nullcontext():
+        stored.do(lambda it: (it.seen.add(-1), step(it), seen.append(plain.text(it))), name)
     assert seen[-1] == plain.text(expected)
     assert name == "look" or stored.loaded() == expected
 
 
-@pytest.mark.parametrize(("name", "expected"), [("run", "x"), ("attempt", "")])
+@pytest.mark.parametrize(("name", "expected"), [("persist", "x"), ("run", ""), ("attempt", "")])
 def test_an_exception_that_is_not_caught_reaches_the_caller(name: str, expected: str) -> None:
     with pytest.raises(ZeroDivisionError):
         (stored := Stored()).do(lambda it: (rename(it), fail(it, rename)), name)
@@ -688,7 +689,7 @@ def test_random_nested_calls_equal_real_savepoints(
 
         if random.random() < 0.1:
             program(copy.deepcopy(model))
-            stored.do(program, "look")
+            stored.is_refused(program)
         else:
             program(model)
             stored.do(program)

@@ -30,7 +30,8 @@ from support.scale import seeds
 
 from ringleader import kernels
 from ringleader.errors import StateError
-from ringleader.services.objects import copies, fields, jobs, kept, keys, pages, rows
+from ringleader.services.objects import copies, fields, jobs, kept, keys, pages
+from ringleader.services.objects.codec import Saving
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.models import Model
@@ -93,6 +94,10 @@ class State:
     def attempt(self) -> None:
         STEPS[-1](self)
 
+    @command(atomic=False)
+    def persist(self) -> None:
+        STEPS[-1](self)
+
     @command
     def number(self) -> int:
         return STEPS[-1](self)  # type: ignore[no-any-return]
@@ -112,27 +117,37 @@ MODEL = Model(State, "")
 class Stored:
     """One object's rows, on which calls run as they do on a leader."""
 
-    def __init__(self, model: Model = MODEL, *, level: int = 7) -> None:
-        self.model, self.level = model, level
+    def __init__(self, model: Model = MODEL) -> None:
+        self.model = model
         self.rows: ObjectRows | None = None
         self.edits: RowEdits | None = None
 
     def copy(self) -> LiveCopy:
         view = None if self.rows is None else RowView(self.rows)
-        return LiveCopy(self.model, "", view, self.level)
+        return LiveCopy(self.model, "", view)
 
     def call(self, name: str, *args: Any) -> Any:
         method = self.model.methods[name]
         result, self.edits = self.copy().call(method, method.pack(args, {}))
         if self.edits is not None:
             self.rows = changed(self.rows, ("", "", False, self.edits))
-            if self.level >= 7 and RowView(self.rows or {}).is_large:
+            if RowView(self.rows or {}).is_large:
                 changed(self.rows, ("", "", False, self.copy().indexes()))
         return method.unpack(result)
 
     def do(self, step: Callable[[Any], Any], name: str = "run") -> Any:
         STEPS[:] = [step]
         return self.call(name)
+
+    def is_refused(self, step: Callable[[Any], Any]) -> bool:
+        """Run a step as a query, and return whether that counts as a change."""
+        try:
+            self.do(step, "look")
+        except StateError as error:
+            if "mark it with @command" not in str(error):
+                raise
+            return True
+        return False
 
     def loaded(self) -> Any:
         return self.copy().instance()
@@ -309,11 +324,9 @@ def tiny(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", seeds(range(2), soak=60))
 def test_each_container_behaves_as_in_plain_python(seed: int, tiny: None) -> None:
-    """Both the rows and the kept values are right. The level rises on the way."""
-    random, plain, stored = Random(seed), State(), Stored(level=6)
-    numbers = Counter[str]()
+    """Both the rows and the kept values are right."""
+    random, plain, stored = Random(seed), State(), Stored()
     for turn in range(200):
-        stored.level = 7 if turn >= 120 * (seed % 2) else 6
         steps = [(random.choice(CHANGES), random.randrange(40)) for _ in range(random.randrange(7))]
         outcomes: list[Any] = []
 
@@ -322,7 +335,9 @@ def test_each_container_behaves_as_in_plain_python(seed: int, tiny: None) -> Non
             outcomes.append(repr([it for it in found if type(it) in (tuple, list, int)]))
 
         if (kind := random.random()) < 0.1:
-            stored.do(change, "look")
+            change(after := copy.deepcopy(plain))
+            after.groups = plain.groups  # a query may change a defaultdict
+            assert stored.is_refused(change) == (text(after) != text(plain))
         elif kind < 0.15:
             with pytest.raises(StateError, match=r"State\.name is None"):
                 stored.do(lambda it, change=change: (change(it), setattr(it, "name", None)))
@@ -335,14 +350,6 @@ def test_each_container_behaves_as_in_plain_python(seed: int, tiny: None) -> Non
             assert outcomes[0] == outcomes[-1]
         assert text(stored.loaded()) == text(plain)
         assert turn % 3 or stored.do(text, "look") == str(text(plain))
-        if stored.level < 7:  # released replicas follow these rows
-            for name in ("counts", "seen", "line", "recent"):
-                head = pages.decode((stored.rows or {}).get((name, rows.HEAD), b"\0"))
-                number = head if type(head) is int else head[0]
-                assert numbers[name] <= number
-                numbers[name] = number
-            assert {name for name, _ in stored.rows or ()} <= {*MODEL.fields}
-            assert min((id for _, id in stored.rows or ()), default=0) >= rows.HEAD
     stored.do(lambda it: it.__init__())
     assert not [row for row in stored.rows or () if row[0].startswith("@") and row[0] != "@"]
     assert len(stored.rows or ()) < 4 * len(MODEL.fields)
@@ -406,14 +413,47 @@ def test_a_wrong_result_or_too_large_a_change_is_undone(monkeypatch: pytest.Monk
     assert (stored.rows, stored.do(lambda it: it.numbers, "look")) == (None, "[1, 2]")
 
 
-def test_an_exception_undoes_nothing_but_alone_makes_no_object() -> None:
+@pytest.mark.parametrize(("name", "expected"), [("run", None), ("persist", [1, 2, 3])])
+def test_an_exception_undoes_all_unless_asked_and_alone_makes_no_object(
+    name: str, expected: Any
+) -> None:
     stored = Stored()
     with pytest.raises(KeyError):
-        stored.do(lambda it: it.jobs[1])
+        stored.do(lambda it: it.jobs[1], name)
     assert stored.rows is None
     with pytest.raises(KeyError):
-        stored.do(lambda it: it.numbers.append(3) or it.jobs[1])
-    assert stored.loaded().numbers == [1, 2, 3]
+        stored.do(lambda it: it.numbers.append(3) or it.jobs[1], name)
+    assert (stored.rows and stored.loaded().numbers) == expected
+
+
+@pytest.mark.parametrize("count", [0, 200])
+@pytest.mark.parametrize(
+    ("step", "is_change"),
+    [
+        (lambda it: setattr(it, "name", it.name + "x"), True),
+        (lambda it: setattr(it, "name", "x"), True),
+        (lambda it: setattr(it, "name", None), True),
+        (lambda it: delattr(it, "share"), True),
+        (lambda it: it.numbers.pop(), True),
+        (lambda it: it.numbers.append(object()), True),
+        (lambda it: it.counts.update({0: -1}), True),
+        (lambda it: it.inner.line.append(Job(1)), True),
+        (lambda it: [job.notes.append("x") for job in it.jobs.values()] or it.seen.add(-1), True),
+        (lambda it: setattr(it, "name", it.name), False),
+        (lambda it: setattr(it, "jobs", copy.deepcopy(it.jobs)), False),
+        (lambda it: (it.numbers.append(1), it.numbers.pop()), False),
+        (lambda it: (it.groups[-7], it.tally[-7], it.total), False),
+        (lambda it: sorted(it.jobs.values(), key=repr), False),
+        (vars, False),
+    ],
+)
+def test_a_query_that_changes_a_field_is_refused(step: Any, is_change: bool, count: int) -> None:
+    stored = Stored()
+    if count:
+        stored.do(lambda it: fill(it, count))
+    before = text(stored.loaded())
+    assert [stored.is_refused(step) for _ in range(2)] == [is_change] * 2
+    assert stored.do(text, "look") == str(before)
 
 
 def test_a_reference_that_outlives_its_command_changes_nothing() -> None:
@@ -477,7 +517,9 @@ def test_a_class_with_its_own_snapshot_has_the_same_guarantees() -> None:
         stored.call("add", word)
     with pytest.raises(StateError, match="cannot be read"):
         stored.call("add", None)
-    assert stored.call("take") == stored.call("take") == stored.loaded().text == "a b c "
+    with pytest.raises(StateError, match="changes the value of snapshot"):
+        stored.call("take")
+    assert stored.loaded().text == "a b c "
 
 
 class Indexed:
@@ -520,11 +562,17 @@ def test_an_undone_call_leaves_no_shared_value_behind() -> None:
     assert stored.loaded() == Twins(Job(1, ["a"]), Job(2))
 
 
+def converted(step: Any) -> Stored:
+    """Return an object as the end of replay stores it, which is without indexes."""
+    stored, state = Stored(), State()
+    step(state)
+    stored.rows = {key: row for part in MODEL.rows_of(state, Saving()) for key, row in part.items()}
+    return stored
+
+
 def test_the_cost_of_a_switch_counts_the_mutable_values_of_dicts() -> None:
     def cost(step: Any) -> int:
-        stored = Stored(level=6)
-        stored.do(step)
-        return MODEL.compared_bytes(stored.rows or {})
+        return MODEL.compared_bytes(converted(step).rows or {})
 
     assert cost(lambda it: it.groups[1].extend(range(5000))) > 10_000
     assert cost(lambda it: it.counts.update(dict.fromkeys(range(5000), 0))) < 100
@@ -579,8 +627,7 @@ def test_a_container_is_an_ordinary_one(use: Any) -> None:
     assert stored.call("all_counts") == plain.counts
 
 
-@pytest.mark.parametrize("level", [6, 7])
-def test_a_long_scan_sees_the_changes_of_its_call_and_of_earlier_ones(level: int) -> None:
+def test_a_long_scan_sees_the_changes_of_its_call_and_of_earlier_ones() -> None:
     def scan(state: State) -> Any:
         counts, found = state.counts, []
         counts[len(counts) + 1000] = 7
@@ -592,26 +639,29 @@ def test_a_long_scan_sees_the_changes_of_its_call_and_of_earlier_ones(level: int
             [counts.pop(key) for key in counts if key >= 150]
         return found, [*counts], [*counts.values()], sorted(state.seen)
 
-    stored, plain = Stored(level=level), State()
+    stored, plain = Stored(), State()
     fill(plain, 200)
     stored.do(lambda it: fill(it, 200))
     for _ in range(3):
-        assert stored.do(scan, "look") == str(scan(plain))
+        seen: list[Any] = []
+        stored.is_refused(lambda it, seen=seen: seen.append(scan(it)))
+        assert seen == [scan(plain)]
         stored.do(scan)
 
 
-@pytest.mark.parametrize("level", [6, 7])
-def test_the_keys_of_a_scan_can_be_looked_up_and_changed(level: int) -> None:
+def test_the_keys_of_a_scan_can_be_looked_up_and_changed() -> None:
     def use(state: State) -> Any:
         counts, pairs = state.counts, iter(state.counts.items())
         found = [next(pairs) for _ in range(100)], dict(counts), counts.get(-5)
         counts[120], counts[7] = -1, -2
         return found, [*pairs], counts.pop(120), counts.get(120), counts[7], sum(counts.values())
 
-    stored, plain = Stored(level=level), State()
+    stored, plain = Stored(), State()
     fill(plain, 300)
     stored.do(lambda it: fill(it, 300))
-    assert stored.do(use, "look") == str(use(copy.deepcopy(plain)))
+    seen: list[Any] = []
+    assert stored.is_refused(lambda it: seen.append(use(it)))
+    assert seen == [use(copy.deepcopy(plain))]
     stored.do(use)
     use(plain)
     assert text(stored.loaded()) == text(plain)
@@ -624,9 +674,8 @@ def test_a_leader_may_be_lost_between_the_batches_of_an_index(
 ) -> None:
     """The next leader finishes the index, unless its class cannot load the keys."""
     monkeypatch.setattr(jobs, "OBJECT_INDEX_BATCH_BYTES", 800)
-    old, counts = Stored(level=6), dict.fromkeys(range(300), 1)
-    old.do(lambda it: it.counts.update(counts))
-    old.level = 7
+    counts = dict.fromkeys(range(300), 1)
+    old = converted(lambda it: it.counts.update(counts))
     steps = [*jobs._in_steps(("", ""), old.copy().indexes())]
     assert len(steps) > 3
     for step in steps[:-1]:
@@ -736,7 +785,7 @@ def test_a_call_decodes_only_what_has_changed(monkeypatch: pytest.MonkeyPatch) -
         kept.shadows, "take", lambda it, layouts: built.append(repr(it)) or take(it, layouts)
     )
     stored.do(lambda it: (it.jobs[5].notes.append("x"), it.line.popleft(), it.places[Point(7)]))
-    stored.do(lambda it: (it.jobs[6].notes.append("y"), len(it.line), len(it.places)), "look")
+    assert stored.is_refused(lambda it: (it.jobs[6].notes.append("y"), len(it.line), it.places))
     stored.do(lambda it: len(it.jobs), "look")
     assert built == [repr([Job(5, ["x"])]), repr([Job(6)])]
 
@@ -873,7 +922,7 @@ def test_a_small_change_of_a_large_object_writes_little(step: Any, large: Any) -
 def test_a_field_that_a_call_does_not_use_is_not_read(large: ObjectRows) -> None:
     method, counted = MODEL.methods["run"], CountedRows(large)
     STEPS[:] = [lambda it: setattr(it, "name", "other")]
-    assert LiveCopy(MODEL, "", RowView(counted), 7).call(method, method.pack((), {}))[1]
+    assert LiveCopy(MODEL, "", RowView(counted)).call(method, method.pack((), {}))[1]
     assert counted.bytes_read < 10
 
 

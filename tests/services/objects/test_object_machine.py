@@ -9,7 +9,7 @@ from itertools import count
 from typing import Any
 
 import pytest
-from support.object_shard import Item, Shard, Shop, Shop2, SoldOut, restored
+from support.object_shard import Item, Replaying, Shard, Shop, Shop2, SoldOut, restored
 
 from ringleader.errors import (
     ArgumentError,
@@ -25,7 +25,6 @@ from ringleader.services.objects import entries
 from ringleader.services.objects.checksums import verdict
 from ringleader.services.objects.decorators import command
 from ringleader.services.objects.entries import Checkpoint
-from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.models import Catalog
 from ringleader.services.objects.schema import Schema
 
@@ -219,7 +218,7 @@ def test_replay_exposes_an_edited_method_until_its_state_is_accepted() -> None:
     shard = Shard(Shop, Shop, Shop)
     shard.call("reset")
     index = vote(shard)
-    edited = ObjectMachine(Catalog(Altered))
+    edited = Replaying(Catalog(Altered))
     log: Any = list(enumerate(shard.log, 1))
     edited.apply(log)
     assert edited.diverged == index
@@ -269,7 +268,7 @@ def restarted_with_shop2(totals: dict[str, int]) -> tuple[Shard, list[bytes]]:
     for name, total in totals.items():
         shard.call("add", total, on=name)
     data = shard.leader.snapshot()
-    shard.leader = restored(ObjectMachine(Catalog(Shop2)), data)
+    shard.leader = restored(Replaying(Catalog(Shop2)), data)
     shard.leader.answering = True
     shard.machines = [shard.leader]
     old, new = shard.leader.catalog.schema.versions
@@ -296,7 +295,7 @@ def test_a_failed_conversion_changes_no_object() -> None:
 
 def test_an_unknown_version_stops_a_replica_and_shows_the_difference() -> None:
     shard, upgrade = restarted_with_shop2({"": 4})
-    old = restored(ObjectMachine(Catalog(Shop)), shard.leader.snapshot())
+    old = restored(Replaying(Catalog(Shop)), shard.leader.snapshot())
     shard.machines.append(old)
     with pytest.raises(VersionError, match="-field limit: int = 100"):
         shard.control(upgrade)

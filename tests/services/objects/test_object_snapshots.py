@@ -12,7 +12,7 @@ from typing import Any, Self
 from uuid import UUID, uuid4
 
 import pytest
-from support.object_shard import Item, Shard, Shop, Shop2, every_verb, restored
+from support.object_shard import Item, Replaying, Shard, Shop, Shop2, every_verb, restored
 
 from ringleader.consensus.ready import BytesSource
 from ringleader.errors import (
@@ -25,7 +25,6 @@ from ringleader.errors import (
 from ringleader.limits import OBJECT_SLICE_BYTES
 from ringleader.services.objects import entries, snapshots
 from ringleader.services.objects.decorators import command
-from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.models import Catalog
 from ringleader.services.objects.values import encode
 
@@ -86,7 +85,7 @@ def test_a_cut_shows_its_own_index_whenever_commands_follow(reads: int) -> None:
 def test_large_fields_are_restored_and_summed_in_steps_and_keep_their_order() -> None:
     shard = Shard(Shop)
     shard.call("fill", 20_000)
-    other = ObjectMachine(shard.leader.catalog)
+    other = Replaying(shard.leader.catalog)
     steps = [other.count for _ in other.restoring(BytesSource(shard.leader.snapshot()))]
     assert steps[:5] == [0] * 5
     assert [*other.replay.objects[""].stock.items()] == [
@@ -203,7 +202,7 @@ def test_a_damaged_entry_is_applied_or_refused_as_a_format_error() -> None:
     for _ in range(1000):
         damaged: Any = [(1, log[0]), (2, mutated(random.choice(log), random))]
         try:
-            ObjectMachine(catalog).apply(damaged)
+            Replaying(catalog).apply(damaged)
         except FormatError:
             refused += 1
     assert 100 < refused < 900
@@ -214,7 +213,7 @@ def test_a_damaged_snapshot_is_restored_or_refused_without_a_change() -> None:
     random, shard = Random(3), every_verb()
     large = shard.leader.snapshot()
     shard.call("fill", 1)
-    small, machine = shard.leader.snapshot(), ObjectMachine(shard.leader.catalog)
+    small, machine = shard.leader.snapshot(), Replaying(shard.leader.catalog)
     refused = 0
     for _ in range(1500):
         source = BytesSource(mutated(random.choice([small, small, large]), random))

@@ -219,7 +219,7 @@ def test_a_method_behaves_as_in_plain_python(body: Any, count: int) -> None:
     fill(plain)
     run(plain)
     stored.do(fill)
-    stored.do(run, "look")
+    assert stored.is_refused(run) <= (shown(stored.loaded()) != shown(plain))
     stored.do(run)
     assert outcomes == [outcomes[0]] * 3
     assert shown(stored.loaded()) == shown(plain)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import functools
 from collections import defaultdict, deque
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import date
 from random import Random
@@ -14,6 +15,7 @@ import pydantic
 import pytest
 from services.objects.test_live_copies import Stored
 
+from ringleader.errors import StateError
 from ringleader.services.objects import kept
 from ringleader.services.objects.containers import Table
 from ringleader.services.objects.decorators import command, query
@@ -226,12 +228,13 @@ def test_such_a_query_compares_nothing(count: int, monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("level", [6, 7])
 @pytest.mark.parametrize("count", [10, 100])
-def test_it_sees_its_own_rows_whatever_other_calls_have_done(count: int, level: int) -> None:
+def test_it_sees_its_own_rows_whatever_other_calls_have_done(
+    count: int,
+) -> None:
     """The objects share one cache, as the committed rows and those of a leader's batch do."""
     model, draw = Model(Office, ""), Random(count)
-    objects = [(Stored(model, level=level), Office()) for _ in range(2)]
+    objects = [(Stored(model), Office()) for _ in range(2)]
     for stored, plain in objects:
         stored.call("fill", count)
         Office.fill.function(plain, count)
@@ -248,7 +251,8 @@ def test_it_sees_its_own_rows_whatever_other_calls_have_done(count: int, level: 
             with pytest.raises(ValueError, match=r"^$"):
                 stored.call("fail", key)
         else:
-            stored.call(draw.choice(others), key)
+            with suppress(StateError):  # some of these queries change the object
+                stored.call(draw.choice(others), key)
             if KEPT:
                 KEPT.tries = -1
         for name in 2 * ("tries", "job", "newest"):

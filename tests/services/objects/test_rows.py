@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from services.objects.test_codec import NEWER_VALUES, VALUES
 from services.objects.test_live_copies import MODEL, Stored, fill, text
-from support.object_shard import Item, Shard, Shop, restored
+from support.object_shard import Item, Replaying, Shard, Shop, restored
 
 from ringleader.consensus.ready import BytesSource
 from ringleader.errors import FormatError
@@ -33,6 +33,7 @@ from ringleader.services.objects.methods import KeyedMethod
 from ringleader.services.objects.models import Catalog
 from ringleader.services.objects.pages import decode
 from ringleader.services.objects.rows import ALARMS, Alarm, Rows, Schedule
+from ringleader.services.objects.snapshots import INDEXED_MAGIC
 from ringleader.services.objects.values import encode
 
 VECTORS = Path(__file__).parents[2] / "vectors" / "objects_changes.json"
@@ -70,11 +71,11 @@ def batch_of(shard: Shard, *calls: tuple[str, Any, tuple[Any, ...]]) -> entries.
 
 def switched() -> Shard:
     """Return a shard that has replayed some commands, has switched, and has made changes."""
-    level = [5]
-    shard = Shard(Shop, level=lambda: level[-1])
+    switches = [False]
+    shard = Shard(Shop, has_switched=lambda: switches[-1])
     shard.call("offer", [Item("tea", 2.5)])
     shard.call("fill", 40, on="gone")
-    level.append(6)
+    switches.append(True)
     shard.commit()
     model = shard.leader.binding.models[""]
     add, fill, offer = (model.methods[name] for name in ("add", "fill", "offer"))
@@ -92,9 +93,14 @@ def recorded() -> dict[str, Any]:
     }
 
 
-def test_the_recorded_bytes_are_written_and_read() -> None:
+def test_the_recorded_bytes_of_level_6_are_read() -> None:
     vectors = json.loads(VECTORS.read_text("utf-8"))
-    assert recorded() == vectors
+    assert recorded()["values"] == vectors["values"]
+    follower = ObjectMachine(Catalog(Shop))
+    follower.apply([*enumerate(map(bytes.fromhex, vectors["entries"]), 1)])
+    # The vector has version 2 of the snapshot, whose frames version 3 keeps.
+    frames = bytes.fromhex(vectors["snapshot"])[len(INDEXED_MAGIC) :]
+    assert follower.snapshot() == INDEXED_MAGIC + frames
     machine = restored(ObjectMachine(Catalog(Shop)), bytes.fromhex(vectors["snapshot"]))
     assert machine.rows is not None
     shop = LiveCopy(machine.binding.models[""], "", machine.rows.view("", "")).instance()
@@ -179,14 +185,14 @@ def test_a_replica_needs_no_class_to_follow_the_log() -> None:
     assert "Stranger.items is stored" in follower.binding.problem
 
 
-@pytest.mark.parametrize("has_level_6", [False, True])
-def test_the_first_entry_decides_how_each_replica_begins(has_level_6: bool) -> None:
-    shard = Shard(Shop, level=lambda: 5 + has_level_6)
-    late = restored(ObjectMachine(Catalog(Shop), level=lambda: 6 - has_level_6))
-    shard.machines += [late, ObjectMachine(Catalog(Shop), level=lambda: 6 - has_level_6)]
+@pytest.mark.parametrize("has_rows", [False, True])
+def test_the_first_entry_decides_how_each_replica_begins(has_rows: bool) -> None:
+    shard = Shard(Shop, has_switched=lambda: has_rows)
+    late = restored(Replaying(Catalog(Shop), lambda: not has_rows))
+    shard.machines += [late, Replaying(Catalog(Shop), lambda: not has_rows)]
     shard.commit(entries.open_args(1))
     for machine in shard.machines:
-        assert (machine.rows is not None, machine.replay is None) == (has_level_6, has_level_6)
+        assert (machine.rows is not None, machine.replay is None) == (has_rows, has_rows)
         assert (machine.snapshot(), machine.converted_index) == (shard.leader.snapshot(), 0)
 
 

@@ -3,20 +3,16 @@
 from unittest.mock import Mock
 
 import msgspec
-import pytest
 
-from ringleader._internal import features
 from ringleader.limits import DATABASE_OPEN_SECONDS
-from ringleader.runtime.datadir.level import FIRST, Level
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, OpenDatabase
 from ringleader.services.store.catalog import DatabaseCatalog
 
 
 class Node:
-    def __init__(self, active=features.DATABASES, made_at=features.DATABASES):
+    def __init__(self):
         self.opened, self.asked, self.heard, self.now_s = set(), [], [], 0.0
-        self.level = Level(active, made_at, is_known=active > FIRST or made_at == FIRST)
-        runtime = Mock(level=self.level, ask_coordinator=self.ask)
+        runtime = Mock(ask_coordinator=self.ask)
         runtime.router.shard_of_database, runtime.clock.now_s = self.opened, lambda: self.now_s
         self.soon = []
         runtime.loop.call_soon = self.soon.append
@@ -83,17 +79,6 @@ def test_a_refused_request_is_repeated():
     assert "too few nodes" in node.heard[0][1]
 
 
-@pytest.mark.parametrize(
-    ("active", "made_at"), [(features.MAPPED, features.DATABASES), (FIRST, FIRST)]
-)
-def test_an_older_feature_level_fails_at_once(active, made_at):
-    node = Node(active, made_at)
-    node.use("a")
-    node.wait(0)
-    assert "upgrade --finish" in node.heard[0][1]
-    assert not node.asked
-
-
 def test_a_read_of_a_missing_database_keeps_the_node_from_idling():
     runtime = Mock()
     runtime.loop.time.return_value = 0.0
@@ -102,13 +87,3 @@ def test_a_read_of_a_missing_database_keeps_the_node_from_idling():
     catalog.check()
     runtime.ask_coordinator.assert_called_once()
     runtime.note_work.assert_called_once()
-
-
-def test_a_new_cluster_waits_for_its_feature_level():
-    node = Node(FIRST)
-    node.use("a")
-    node.wait()
-    assert not node.asked + node.heard
-    node.level.raise_to(features.DATABASES)
-    node.wait()
-    assert node.asked

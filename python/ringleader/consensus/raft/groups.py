@@ -17,6 +17,8 @@ Then repeat until no work is left: `work = groups.ready()`, persist and apply it
 `groups.advance(work)`. Send the envelopes of `take_messages()`, never the messages of a `Ready`.
 `take_messages()` releases each message once the state behind it is durable.
 
+Implementation notes
+
 Timers are armed lazily. Invariant: a row fires at or before its core's deadline. An append
 postpones a follower's deadline without touching the row. The row fires at the old deadline, finds
 the core not due, and is rearmed: once per election timeout, not once per message. Only an earlier

@@ -1,6 +1,6 @@
 # cython: auto_pickle=False
 """Carries a pipeline of writes to a shard's leader in one request, and their outcomes back in one
-response. Nodes do this from feature level 5 on (docs/formats/wire.md).
+response. docs/formats/wire.md has the format.
 
 The leader queues the writes in order, as if each had come in a request of its own. They may end in
 different log entries, and so have different outcomes. The response leaves when all have one. It

@@ -60,7 +60,7 @@ class TableBuffer:
     def flushed(self) -> RowEdits:
         """Return the rows that differ once they hold the buffered items. Nothing changes."""
         out: RowEdits = {(self.name, HEAD): encode(self.head)}
-        self.pages.write(self._items, out, may_list=True)
+        self.pages.write(self._items, out)
         self.index.write(self.index.size, out)
         return {row: data for row, data in out.items() if data != self._rows.get(row)}
 

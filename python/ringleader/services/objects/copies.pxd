@@ -9,7 +9,6 @@ from ringleader.services.objects.signatures cimport Signature
 cdef class LiveCopy:
     cdef readonly object model
     cdef readonly object name
-    cdef readonly long level
     cdef public dict alarms
     cdef public object alarm_rows
     cdef public dict buffers
@@ -23,7 +22,6 @@ cdef class LiveCopy:
     cdef object _initial
     cdef readonly bint has_run
     cdef readonly bint is_unreadable
-    cdef public bint saves_queries
     cdef object _state
     cdef object _savepoints
     cdef dict _watched
@@ -53,8 +51,10 @@ cdef class LiveCopy:
     cdef LiveCopy _next_copy(self, alarms)
     cdef tuple _attempt(self, Signature method, arguments)
     cdef tuple _call(self, Signature method, arguments)
-    @cython.locals(running=dict, attributes=dict, has_raised=bint)
+    @cython.locals(running=dict, attributes=dict, has_raised=bint, is_checked=bint)
     cdef tuple _run(self, Signature method, arguments)
+    @cython.locals(at=Py_ssize_t)
+    cdef str _change(self, instance, dict attributes, before)
     cdef tuple _result(self, Signature method, value)
     @cython.locals(edits=dict, at=Py_ssize_t, found=Py_ssize_t, size=Py_ssize_t, fields=Fields)
     cdef dict _save(self, instance, dict attributes)

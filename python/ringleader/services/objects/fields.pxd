@@ -8,8 +8,8 @@ from ringleader.services.objects.tables cimport StoredTable, table_of
 @cython.final
 cdef class Fields:
     cdef readonly object rows
-    cdef readonly object level
     cdef readonly bint saves
+    cdef public bint compares
     cdef readonly object problem
     cdef public object savepoints
     cdef readonly Py_ssize_t opened

@@ -20,7 +20,6 @@ cdef class CommandJob:
     cdef readonly object alarms
     cdef readonly list failures
     cdef Py_ssize_t _alarms_done
-    cdef long _level
     cdef bint _may_have_alarms
     cdef dict _views
     cdef dict _buffers
@@ -30,7 +29,6 @@ cdef class CommandJob:
     cdef MethodCounters _counters
     cdef object _newest_claim
     cdef list _ahead
-    cdef bint _drops
     cdef Py_ssize_t _position
     cdef Py_ssize_t _size
     cdef double _seconds

@@ -5,7 +5,7 @@ Each item has a number, and the numbers give the order of the items. A page hold
 with their numbers. Its id is no higher than its first number, and above all numbers before it.
 
 A *directory* lists the ids of the pages in blocks, so that a page is found with two further rows.
-Without one, as below feature level 7, the ids are collected from all rows of the object.
+Without one, the ids are collected from all rows of the object.
 """
 
 from __future__ import annotations
@@ -140,12 +140,8 @@ class Pages:
         for id in self.ids():
             yield from zip(*split(self.data(id)), strict=True)
 
-    def write(self, edits: Edits, out: RowEdits, *, may_list: bool) -> bool:
-        """Add the rows that differ after these edits of items, and return whether a directory is.
-
-        Args:
-            may_list: begin a directory if the table needs one.
-        """
+    def write(self, edits: Edits, out: RowEdits) -> bool:
+        """Add the rows that differ after these edits of items, and return if a directory is."""
         pages: Edits = {}
         for id, numbers in self._by_page(edits).items():
             page = None if self.find(id) is None else self.data(id)
@@ -158,13 +154,13 @@ class Pages:
             out[self._name, row_of(id)] = data
         if self.has_directory:
             self._list(pages, self._root, out)
-        elif may_list:
+        else:
             pages = {**dict.fromkeys(self.ids(), b""), **pages}
             is_small = not self._rows.is_large and self._name[0] != "@"  # a field gets one later
             if is_small and sum(data is not None for data in pages.values()) < 2:
                 return False
             self._list(pages, [], out)
-        return self.has_directory or may_list
+        return True
 
     def _by_page(self, edits: Edits) -> dict[int, list[int]]:
         """Return the numbers of some edits in order, by the id of the page that gets them."""

@@ -16,7 +16,7 @@ cdef class StoredTable:
     cdef object _key
     cdef object _item
     cdef object _owner
-    cdef object _field
+    cdef readonly object field
     cdef Py_ssize_t _version
     cdef public list _erased
     cdef public Pages _pages

@@ -44,8 +44,8 @@ FIXTURE_COMMANDS = (
 needs_speed = pytest.mark.skipif(kernels.PURE, reason="the reference copies a value to change it")
 
 
-def written(state: StoreState, level: int = 5) -> bytes:
-    return b"".join(snapshots.writing(state, level))
+def written(state: StoreState) -> bytes:
+    return b"".join(snapshots.writing(state))
 
 
 def read(snapshot: bytes) -> StoreState:
@@ -79,7 +79,7 @@ def test_the_fixture_is_written_and_read() -> None:
     for line in FIXTURE_COMMANDS:
         shard.line(line)
     state = StoreState(1_000_000, 8, data=shard.store.data)
-    assert written(state) == written(state, level=1) == FIXTURE
+    assert written(state) == FIXTURE
     assert plain(read(FIXTURE).data) == [
         {
             b"l": [2, [b"b", b"a", b"b"]],
@@ -90,12 +90,6 @@ def test_the_fixture_is_written_and_read() -> None:
         },
         {b"l": 2_000_000},
     ]
-
-
-def test_older_levels_keep_their_versions() -> None:
-    state = StoreState()
-    state.data.set_fields(b"h", [b"f", b"v"])
-    assert [written(state, level)[7] for level in range(1, 6)] == [1, 1, 2, 2, 3]
 
 
 def test_parts_are_copied_and_checked(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -159,10 +153,8 @@ def test_long_values_are_restored_in_steps() -> None:
     assert written(state) == snapshot
 
 
-@pytest.mark.parametrize("level", [4, 5])
-def test_layers_a_split_and_a_backup_keep_every_type(level: int) -> None:
-    """At level 4, the first layer is written before the cluster allows the new types."""
-    store, layers = filled(12, 4), LayeredSnapshot(level)
+def test_layers_a_split_and_a_backup_keep_every_type() -> None:
+    store, layers = filled(12, 4), LayeredSnapshot()
 
     def layer(data: Any, state: StoreState | None = None) -> bytes:
         return b"".join(iter(finish(layers.next_layer(data, state)).read, b""))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from msgspec import Raw, msgpack
 from services.store.machine.test_collections import framed, needs_speed, plain, read, written
@@ -13,7 +11,6 @@ from support.store_parts import Shard
 from ringleader.errors import FormatError
 from ringleader.node.backup.gather import store_of_slots
 from ringleader.runtime.base.replies import NULL_ARRAY
-from ringleader.runtime.datadir.level import Level
 from ringleader.services.store.machine.keys import SLOTS
 from ringleader.services.store.machine.snapshots import StoreState
 from ringleader.services.store.machine.store import Store, encode_batch
@@ -43,7 +40,7 @@ def shard() -> Shard:
 
 
 def test_the_fixture_is_written_and_read(shard: Shard) -> None:
-    assert written(StoreState(1_000_000, 6, data=shard.store.data), level=6) == FIXTURE
+    assert written(StoreState(1_000_000, 6, data=shard.store.data)) == FIXTURE
     moment, entry = (1_000_000).to_bytes(8), [b"f", b"v"]
     metadata = {
         b"gg": ID_1,
@@ -143,13 +140,3 @@ def test_scripts_and_transactions_get_long_replies() -> None:
     assert (len(claimed[1]), summary[3]) == (200, [[b"ann", b"300"]])
     assert talk.line("XINFO HELP") == lines
     assert "wrong number" in talk.line("XGROUP CREATE")
-
-
-def test_groups_need_level_6() -> None:
-    talk = Talk()
-    talk.router.level = Level(5)
-    for line in ("XGROUP CREATE x g 0 MKSTREAM", "XREADGROUP GROUP g c BLOCK 1 STREAMS x >"):
-        script: Any = ("EVAL", "return redis.call(unpack(ARGV))", 1, "x", *line.split())
-        assert "needs level 6" in talk.line(line)
-        assert "needs level 6" in talk.ask(*script)
-    assert talk.line("EXISTS x") == 0

@@ -6,19 +6,16 @@ from itertools import count
 from random import Random
 from typing import Any
 
-import msgspec
 import pytest
 from support.node_group import NAMES, Answer, NodeGroup
 from support.scale import seeds
 
-from ringleader._internal import features
 from ringleader.runtime.base.replies import OK
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.timers import Timers
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.request_ids import NONCE, OPEN, REQUEST_ID
 from ringleader.runtime.groups.routing import PENDING, Origin
-from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.routing import parking, requests
 from ringleader.services.store.machine import holds, two_phase
 from ringleader.services.store.machine.commands import REQUEST_RULES, find
@@ -45,8 +42,7 @@ class Shard:
     """
 
     def __init__(self, consensus: str = "raft", forwards_ids: bool = False) -> None:
-        level = features.REQUEST_SERIES if forwards_ids else 5
-        self.group = NodeGroup((NAMES,) * 3, consensus, level=level)
+        self.group = NodeGroup((NAMES,) * 3, consensus)
         for node in self.group.nodes.values():
             node.router.requests.wake = lambda: None
             if not forwards_ids:
@@ -447,19 +443,6 @@ def test_many_held_commands_are_routed_again_in_steps_and_in_order(
     assert got == [[length] for length in range(2, 132)]
     assert origin.parked_count == shard.group[node].router.parked == 0
     assert not shard.leader.holds.garbage
-
-
-def test_released_versions_read_a_request_with_a_connection() -> None:
-    class Released(msgspec.Struct, array_like=True):
-        id: int
-        shard: int
-        mode: str
-        args: list[bytes]
-        budget_ms: int
-        epoch: int = 0
-
-    sent = msgspec.msgpack.encode(PeerRequest(1, 2, "write", [b"SET"], 3, 4, connection=5))
-    assert msgspec.msgpack.decode(sent, type=Released) == Released(1, 2, "write", [b"SET"], 3, 4)
 
 
 @both

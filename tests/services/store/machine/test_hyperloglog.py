@@ -12,6 +12,7 @@ from support.store_parts import Redis, Shard, redis_server
 
 from ringleader.runtime.base.replies import encoded
 from ringleader.runtime.base.streams import ValueStream
+from ringleader.runtime.datadir.level import NEWEST
 from ringleader.services.store.machine.commands import COMMANDS, as_logged, may_share
 
 HEADER = b"HYLL".ljust(15, b"\0") + b"\x80"
@@ -99,7 +100,8 @@ def test_damaged_sparse_values(redis: Redis) -> None:
 def test_level_5_still_refuses_a_sparse_value(name: bytes) -> None:
     shard = Shard()
     shard("SET", "k", bytes.fromhex("48594c4c01000000000000000000008060f38050b1844bfb80425a"))
-    old, new = (as_logged(COMMANDS[name], [name, b"k"], level) for level in (5, 6))
+    old = COMMANDS[name], [name, b"k"]
+    new = as_logged(*old, NEWEST)
     assert encoded(shard(*old[1]), 2).startswith(b"-WRONGTYPE")
     assert shard(*new[1]) == {b"PFADD": 0, b"PFCOUNT": 3, b"PFMERGE": "OK"}[name]
     assert may_share(*new) == may_share(*old)

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from ringleader.runtime.base.scheduler import finish
-from ringleader.runtime.datadir.level import NEWEST
-from ringleader.services.store.machine.commands import HIDDEN_FLAGS, KNOWN
+from ringleader.runtime.datadir.level import NEWEST, OLDEST
+from ringleader.services.store.machine.commands import KNOWN
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.scripts import done_args
 from ringleader.services.store.machine.store import Store, UnknownCommandError, encode_batch
@@ -19,10 +19,9 @@ ADDED = json.loads((Path(__file__).parents[3] / "vectors/commands.json").read_te
 UNKNOWN = [b"APPEND2", b"k", b"v"]
 
 
-@pytest.mark.parametrize("level", [*map(int, ADDED)])
-def test_a_released_level_has_exactly_the_commands_of_its_release(level: int) -> None:
-    released = {name for at, names in ADDED.items() if int(at) <= level for name in names.split()}
-    allowed = {it.name.decode() for it in KNOWN.values() if it.level <= level}
+def test_the_oldest_level_has_exactly_the_commands_of_the_releases() -> None:
+    released = {name for names in ADDED.values() for name in names.split()}
+    allowed = {it.name.decode() for it in KNOWN.values() if it.level <= OLDEST}
     assert not allowed - released, "a new command needs a level that is not released yet"
     assert not released - allowed, "released logs have these commands"
 
@@ -30,7 +29,6 @@ def test_a_released_level_has_exactly_the_commands_of_its_release(level: int) ->
 def test_only_the_newest_level_is_open() -> None:
     assert max(map(int, ADDED)) >= NEWEST - 1, "add the last release to vectors/commands.json"
     assert all(it.level <= NEWEST for it in KNOWN.values())
-    assert {f"level{it.level}" for it in KNOWN.values() if it.level} <= HIDDEN_FLAGS
 
 
 @pytest.mark.parametrize("answering", [True, False])

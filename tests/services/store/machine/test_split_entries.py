@@ -39,6 +39,18 @@ LAYERED = bytes.fromhex(
 )
 
 
+def version_3(*parts: bytes) -> bytes:
+    """Return the snapshot of a half whose body has these parts, and then no further state."""
+    body = b"".join(parts)
+    return b"RLSTORE\x83" + body + (hashing.crc32c(body) * 0x9E3779B1 % 2**32).to_bytes(4, "little")
+
+
+NO_PARTS = b"\xde\0\0"
+#: The same two snapshots, as they are written today.
+WRITTEN = version_3(SNAPSHOT[8:-4], NO_PARTS, NO_PARTS)
+WRITTEN_LAYERS = version_3(LAYERED[8:-4], NO_PARTS)
+
+
 def batch(store: Store, *lines: str) -> bytes:
     return store.encode(5, [line.encode().split() for line in lines])
 
@@ -60,7 +72,7 @@ def test_the_bytes_stay() -> None:
     store = filled("MSET a 1 b 2")
     assert split_entries.split_entry(store.keys, 0, LOWER, UPPER) == SPLIT
     store.apply([(2, SPLIT)])
-    assert store.snapshot() == SNAPSHOT
+    assert store.snapshot() == WRITTEN
     assert batch(store) == bytes.fromhex("c14201 920590")
 
 
@@ -71,7 +83,7 @@ def test_a_replica_that_gets_a_snapshot_has_the_seed_until_it_is_released() -> N
     assert (store.data, store.slots, store.generation) == ({b"b": b"2"}, LOWER, 1)
     assert (child.data, child.slots, child.generation) == ({b"a": b"1"}, UPPER, 1)
     child.apply([(2, batch(child, "SET a 9"))])
-    assert store.snapshot() == SNAPSHOT
+    assert store.snapshot() == WRITTEN
     store.apply([(3, RELEASE)])
     assert store.child_state is None
 
@@ -93,7 +105,7 @@ def test_entries_of_another_generation_change_nothing(in_steps: bool) -> None:
     late = batch(store, "SET b late"), batch(store, "DEL b"), SPLIT, b"\xc1R\x00", b"\xc1R\x02"
     store.apply([(2, SPLIT)])
     for entry in (*late, batch(store, "SET b 3")):
-        assert store.snapshot() == SNAPSHOT
+        assert store.snapshot() == WRITTEN
         list(store.applying(2, entry) if in_steps else store.apply([(2, entry)]))
     assert (store.data, store.faults) == ({b"b": b"3"}, 0)
 
@@ -142,7 +154,10 @@ def test_the_bytes_of_layers_stay() -> None:
     data = written(layers.next_layer(store.data))
     store.apply([(2, batch(store, "SET a 3 PX 4", "DEL d")), (3, SPLIT)])
     assert store.child_state is not None
-    assert data + written(layers.next_layer(store.child_state.data, store.child_state)) == LAYERED
+    assert (
+        data + written(layers.next_layer(store.child_state.data, store.child_state))
+        == WRITTEN_LAYERS
+    )
     (child := Store()).restore(BytesSource(LAYERED))
     assert (child.data, child.expires, child.slots) == ({b"a": b"3"}, {b"a": 9}, UPPER)
 

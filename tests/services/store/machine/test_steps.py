@@ -72,12 +72,8 @@ def test_a_scan_is_bounded_by_count_and_by_the_cost_of_its_pattern(shard: Shard)
     assert len(shard("SCAN", 0, "MATCH", "?" * 4000 + "*")[1]) == 1
 
 
-@pytest.mark.parametrize("level", [1, 3])
-def test_a_cut_outlives_writes_and_a_restore(
-    shard: Shard, level: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_cut_outlives_writes_and_a_restore(shard: Shard, monkeypatch: pytest.MonkeyPatch) -> None:
     store = shard.store
-    store.level = lambda: level
     wanted = store.snapshot()
     monkeypatch.setattr(snapshots, "STORE_PIECE_BYTES", 10_000)
     cut = store.cut()
@@ -138,7 +134,7 @@ def test_damage_behind_a_right_checksum_at_any_border_of_steps(
             assert body != good
         else:
             accepted += body != good
-            assert msgpack.decode(store.snapshot()[12:]) == msgpack.decode(body)
+            assert msgpack.decode(store.snapshot()[8:-7]) == msgpack.decode(body)
     assert accepted > 50
 
 
@@ -172,7 +168,6 @@ tell()
 
 def test_a_transfer_can_tell_snapshots_of_one_length_apart() -> None:
     shard, checksums = Shard(), set()
-    shard.store.level = lambda: 3
     for value in "abcd":
         shard("SET", "k", value)
         checksums.add(kernels.hashing.crc32c(shard.store.snapshot()))

@@ -421,10 +421,8 @@ def filled() -> Store:
     return shard.store
 
 
-@pytest.mark.parametrize("level", [1, 3])
-def test_every_damaged_byte_of_a_snapshot_is_seen(level: int) -> None:
+def test_every_damaged_byte_of_a_snapshot_is_seen() -> None:
     store = filled()
-    store.level = lambda: level
     good = store.snapshot()
     before = state(store)
     rng = random.Random(1)
@@ -558,7 +556,12 @@ def test_the_format_of_a_snapshot() -> None:
     store = Store()
     store.restore(BytesSource(snapshot))
     assert store.data == {b"h": {b"f": b"v"}, b"s": b"x"}
-    assert store.snapshot() == snapshot
+
+    def closed(data: bytes) -> bytes:
+        return data + (hashing.crc32c(data) * 0x9E3779B1 % 2**32).to_bytes(4, "little")
+
+    third = b"RLSTORE\x03" + closed(body + b"\xde\0\0")
+    assert store.snapshot() == third
     shard = Shard(1000)
     shard.line("HSET h f v")
     shard.line("SET s y")
@@ -566,12 +569,7 @@ def test_the_format_of_a_snapshot() -> None:
     shard.line("SET s x")
     shard.store.data.expire(b"s", 1500)
     shard.store.applied = 5
-    shard.store.level = lambda: 2
-    assert shard.store.snapshot() == snapshot
-    shard.store.level = lambda: 3
-    trailer = (hashing.crc32c(body) * 0x9E3779B1 % 2**32).to_bytes(4, "little")
-    second = b"RLSTORE\x02" + body + trailer
-    assert shard.store.snapshot() == second
+    assert shard.store.snapshot() == third
     store = Store()
-    store.restore(BytesSource(second))
-    assert store.snapshot() == snapshot
+    store.restore(BytesSource(b"RLSTORE\x02" + closed(body)))
+    assert store.snapshot() == third

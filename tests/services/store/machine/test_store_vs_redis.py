@@ -36,6 +36,8 @@ from ringleader.runtime.base.replies import (
 )
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import bytes_of, parts_of
+from ringleader.runtime.datadir.level import NEWEST
+from ringleader.services.store.lua.sandbox import script_sha
 from ringleader.services.store.machine.commands import COMMANDS, as_logged, has_arity
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
@@ -320,7 +322,7 @@ def test_locks_are_the_scripts(redis: Redis, sequence: list[list[bytes]]) -> Non
         if args[0] in scripts:
             sent = [b"EVAL", scripts[args[0]].encode(), b"1", *args[1:]]
             try:
-                run = translate(sent, 3)[1]
+                run = translate([b"EVALSHA", script_sha(sent[1]), *sent[2:]], NEWEST)[1]
             except CommandError:  # refused before anything changed
                 assert not args[3].lstrip(b"-").isdigit()
                 continue

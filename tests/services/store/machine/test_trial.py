@@ -34,9 +34,8 @@ LARGE = scripts.run_args(b"large", TEXT, [b"n"], [])
 class Group(NodeGroup):
     """Nodes whose scripts add 1 to a key by GET and SET. `runs` names the node of each run."""
 
-    def __init__(self, consensus: str = "raft", leaders_level: int = 5) -> None:
-        super().__init__(consensus=consensus, level=5)
-        self.level = leaders_level  # only the stores read it again
+    def __init__(self, consensus: str = "raft") -> None:
+        super().__init__(consensus=consensus)
         self.runs: list[str] = []
         #: While this is True, no script ends.
         self.is_held = False
@@ -163,17 +162,6 @@ def test_a_script_whose_leader_was_cut_off_runs_again_on_the_new_state(consensus
     assert (answer, group.values(), len(group.runs)) == ([11], {b"11"}, 2)
 
 
-@both
-def test_a_leader_runs_scripts_before_it_has_learnt_of_the_new_level(consensus: str) -> None:
-    group = Group(consensus, leaders_level=4)
-    answers = []
-    for args in ([b"INCR", b"n"], INCR, [b"INCR", b"n"], INCR):
-        answers.append(ask(group, "a", args))
-        group["a"].time.pass_s(0.004)
-        group["a"].turn()
-    assert (group.values(), answers) == ({b"4"}, [[1], [2], [3], [4]])
-
-
 def test_reads_go_on_while_a_script_takes_several_turns() -> None:
     group = Group()
     group["a"].shards[0]._has_time = lambda: False
@@ -215,7 +203,7 @@ def test_only_its_own_connection_puts_a_read_behind_a_script(consensus: str, nam
 def test_commands_that_waited_long_behind_a_script_go_to_the_next_leader(
     consensus: str, name: str
 ) -> None:
-    group = Group(consensus, 8)
+    group = Group(consensus)
     script, write = group.hold_script(name), ask(group, name, [b"INCR", b"m"])
     for _ in range(20):  # twice the timeout
         group.tick(10)
@@ -225,16 +213,6 @@ def test_commands_that_waited_long_behind_a_script_go_to_the_next_leader(
     group.lead("c")
     group.is_held = False
     assert (group.values(), script, write, group.runs) == ({b"1"}, [1], [1], ["a", "c"])
-
-
-def test_a_script_stays_short_until_all_nodes_know_of_long_ones() -> None:
-    group = Group()
-    supervisor = Supervisor(300, group["a"].time.now_s, may_run_long=lambda: False)
-    group.stores[0].trial._supervisor = supervisor
-    stopped = ask(group, "a", ENDLESS)
-    group.settle()
-    assert "more than 2 s, which needs `ringleader cluster upgrade --finish`" in stopped[0].text
-    assert (group.values(), supervisor.stopped_count) == ({None}, 1)
 
 
 def test_a_script_that_keeps_other_writes_waiting_is_stopped() -> None:
@@ -247,16 +225,17 @@ def test_a_script_that_keeps_other_writes_waiting_is_stopped() -> None:
 
 
 @both
-@pytest.mark.parametrize("level", [7, 8])
-def test_many_writes_take_several_entries_from_level_8_on(consensus: str, level: int) -> None:
-    group, plain = Group(consensus, level), [b"INCR", b"n"]
+def test_many_writes_take_several_entries(
+    consensus: str,
+) -> None:
+    group, plain = Group(consensus), [b"INCR", b"n"]
     inside = scripts.transaction_args([], [plain, LARGE, STOPPED, LARGE, [b"GET", b"n"]])
     before = group.stores[0].applied
     answers = [ask(group, "a", args) for args in (INCR, LARGE, inside, INCR)]
     group.tick(30)
     assert answers == [[1], [2], [[12, 13, ReplyError("ERR stopped"), 23, b"32"]], [33]]
     assert group.values() == {b"33"}
-    assert group.stores[0].applied - before == (17 if level == 8 else 1)
+    assert group.stores[0].applied - before == 17
 
 
 def linked(kind: bytes, number: int, body: bytes = b"") -> tuple[int, bytes]:

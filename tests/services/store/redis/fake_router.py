@@ -155,7 +155,7 @@ class FakeRouter:
         self.port = 0
         self.scheduler = Scheduler()
         self.clock = SimpleNamespace(now_s=time.monotonic, wall_ms=lambda: self.now_ms)
-        self.timeout_s = 5.0
+        self.timeout_s, self.is_reserved = 5.0, False
         self.leader_calls = FakeLeaderCalls(self)
         self.shard_count = shard_count
         self.shard_of_slot = tuple(shard_table(shard_count))
@@ -183,9 +183,6 @@ class FakeRouter:
         self.unpolled_s = 0.0
         #: The shards that `commit` leaves out, as if a script held them.
         self.held: set[int] = set()
-
-    def busy_s(self, number: int) -> float:
-        return float("-inf")
 
     def known_leader(self, number: int) -> str | None:
         return self.name

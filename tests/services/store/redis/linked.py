@@ -10,7 +10,6 @@ from types import SimpleNamespace
 from services.store.redis.conversation import Talk
 from services.store.redis.fake_router import FakeRouter
 
-from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.services.store.redis.cluster_info import NodeView
 from ringleader.services.store.redis.peering import Peering
 from ringleader.services.store.redis.state import NodeHooks
@@ -29,7 +28,7 @@ class Node:
         self.slow = self.names
         router = self.router = FakeRouter(deferred=True)
         router.name, router.dc, router.leader_dcs = name, name[:2], ("eu", "us")
-        router.level, router.nodes = Level(net.level), self.views
+        router.nodes = self.views
         router.clock = SimpleNamespace(now_s=lambda: net.now_s)
         self.state = Talk(router, node=NodeHooks(links=self), clock_s=lambda: net.now_s).state
         self.state.sessions.clear()
@@ -66,8 +65,8 @@ class Node:
 
 
 class Net(dict):
-    def __init__(self, level=NEWEST):
-        self.level, self.now_s, self.cuts, self.wire, self.sent = level, 1000.0, set(), deque(), []
+    def __init__(self):
+        self.now_s, self.cuts, self.wire, self.sent = 1000.0, set(), deque(), []
         self.update({name: Node(self, name, 1) for name in NAMES})
         self.wait(0.1)
 

@@ -11,7 +11,7 @@ from support.node_group import NAMES
 from support.resp import encoded
 from support.transaction_group import TransactionGroup, key
 
-from ringleader.runtime.datadir.level import NEWEST, Level
+from ringleader.runtime.datadir.level import Level
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
@@ -22,12 +22,12 @@ KEYS = {"X": key(0), "Y": key(1), "Z": key(2)}
 
 
 class Cluster(TransactionGroup):
-    def __init__(self, level: int = NEWEST) -> None:
+    def __init__(self) -> None:
         self.states: dict[str, ServerState[RedisSession]] = {}
         self.clients: list[Client] = []
         super().__init__()
         for name in NAMES:
-            node: Any = SimpleNamespace(name=name, dc="eu", level=Level(level))
+            node: Any = SimpleNamespace(name=name, dc="eu", level=Level())
             node.is_hidden = lambda name: False
             state = self.states[name] = ServerState(self[name].router, node, TABLE)
             for replica in self[name].shards:

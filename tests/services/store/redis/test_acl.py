@@ -455,8 +455,6 @@ def test_other_refused_changes() -> None:
     assert "resetkeys" in server.admin.line("ACL SETUSER ann ~* ~a")
     many = [f"~{number}" for number in range(USER_RULES_MAX + 1)]
     assert "at most" in server.admin.ask("ACL", "SETUSER", "ann", *many)
-    server.map = ClusterMap(MapHeader("test", level=5))
-    assert "upgrade --finish" in server.admin.line("ACL SETUSER ann")
 
 
 def test_any_rules_give_a_user_that_its_listing_creates_again() -> None:

@@ -182,17 +182,16 @@ def test_a_restart_is_noticed_before_the_old_link_has_broken(net):
 
 
 @pytest.mark.parametrize("write", WRITES)
-@pytest.mark.parametrize("level", [7, 8])
 @pytest.mark.parametrize("error", [UNCERTAIN, ReplyError("CLUSTERDOWN it was not executed")])
-def test_a_write_whose_outcome_is_unknown_closes_those_who_await_its_message(write, level, error):
-    net = Net(level)
+def test_a_write_whose_outcome_is_unknown_closes_those_who_await_its_message(write, error):
+    net = Net()
     waiters = [net.client(name, "SUBSCRIBE c") for name in NAMES]
     worker = net.client(EU, "SUBSCRIBE control")
     begin(net, AP, write).resolve(error)
     net.wait(0.1)
     is_lost = error is UNCERTAIN
     assert [it.session.closing for it in waiters] == [is_lost] * 3
-    assert worker.session.closing == (is_lost and (level == 7 or not WRITES[write][1]))
+    assert worker.session.closing == (is_lost and not WRITES[write][1])
 
 
 @pytest.mark.soak("True-100000", "False-100000")
@@ -290,34 +289,6 @@ def test_what_is_sent_again_after_a_switch_of_the_connection_is_skipped(net):
     net.wire += net.sent[:-2]
     net.deliver()
     assert (messages(talk), net.ask(EU, "PUBLISH c 2")) == ([b"1"], 1)
-
-
-def test_during_an_upgrade_only_the_released_messages_are_sent():
-    net = Net(level=7)
-    talk = net.client(EU, "SUBSCRIBE c")
-    assert net.ask(AP, "PUBLISH c m") == 0
-    assert {data for *_, data in net.sent} == {b"p" + bytes(8), b"p\1\0\0\0\0\0\0\0\1\0\0\0cm"}
-    assert (messages(talk), talk.session.closing) == ([b"m"], False)
-    net[AP].queued = limits.PUBSUB_PEER_BYTES_MAX
-    net.ask(AP, "PUBLISH c lost")
-    net.wait(0.1)
-    assert talk.session.closing
-    for change in (net.cut, net.start):  # a released node does not say what it has dropped
-        talk = net.client(EU, "SUBSCRIBE c")
-        change(AP)
-        assert talk.session.closing
-    assert not any(data[9:12] in (b"\xfe\xff\xff", b"\xff" * 3) for *_, data in net.sent)
-
-
-def test_the_rise_of_the_level_disturbs_no_subscriber():
-    net = Net(level=7)
-    talks = [net.client(name, "SUBSCRIBE c +switch-master") for name in NAMES]
-    net.ask(AP, "PUBLISH c 1")
-    for node in net.values():
-        node.router.level.raise_to(8)
-    net.wait(20)
-    assert net.ask(AP, "PUBLISH c 2") == 3
-    assert [messages(it) for it in talks] == [[b"1", b"2"]] * 3
 
 
 @pytest.mark.ci

@@ -16,7 +16,6 @@ from ringleader.limits import MSETNX_KEYS_MAX
 from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.runtime.base.scheduler import DeferredReply, Semaphore
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.replica import BUSY
 from ringleader.runtime.groups.routing import PENDING
 from ringleader.runtime.groups.stale_reads import StaleReads
@@ -125,20 +124,6 @@ def test_what_cannot_be_divided_is_refused_when_it_is_queued(line: str) -> None:
     assert [talk.line("MULTI"), talk.line("SET a 1")] == [OK, QUEUED]
     assert talk.line(line.replace("EVAL 1", "EVAL return")).startswith("CROSSSLOT")
     assert talk.line("EXEC").startswith("EXECABORT")
-
-
-def test_below_level_5_nothing_spans_shards() -> None:
-    talk = Talk()
-    talk.router.level = Level(4)
-    talk.state.transactions = None  # type: ignore[assignment]
-    assert talk.line("MSET a 1 b 1") == OK
-    assert talk.line("MSETNX a 1 b 1") == talk.line("WATCH a b") == CROSSSLOT
-    assert talk.ask("EVAL", "return redis.call('set', KEYS[1], 2)", 2, "a", "b").startswith("ERR")
-    assert "level" in talk.line("LMOVE a b LEFT LEFT")
-    assert talk.line("GET a") == b"1"
-    assert [talk.line(it) for it in ("MULTI", "GET a", "GET b")] == [OK, QUEUED, CROSSSLOT]
-    assert talk.line("DISCARD") == OK
-    assert [talk.line(it) for it in ("WATCH a", "MULTI", "GET b", "EXEC")][-1] == CROSSSLOT
 
 
 def test_long_commands_are_divided_and_merged_in_order() -> None:

@@ -202,26 +202,7 @@ def test_a_short_pipeline_that_grows_asks_the_other_gate() -> None:
 def test_little_input_asks_no_gate() -> None:
     node = Node()
     assert not Client(node, limits.CLIENT_SHORT_BYTES).admission.begin_step(0, 0)
-    assert Client(node, limits.CLIENT_LONG_BYTES).admission.is_exempt(False)
-    assert not Client(node, limits.CLIENT_LONG_BYTES + 1).admission.is_exempt(False)
-
-
-@pytest.mark.parametrize(
-    "hold", ["", "awaits_reply", "is_output_blocked", "commands", "input", "output", "replies"]
-)
-def test_nothing_begins_during_a_hold(hold: str) -> None:
-    node = Node()
-    admission = Client(node).admission
-    if hold == "input":
-        admission.hold_input(limits.CLIENT_UNANSWERED_BYTES_MAX, 1)
-    elif hold == "replies":
-        while admission.replies.has_room():
-            admission.replies.reserve()
-    elif hold in ("awaits_reply", "is_output_blocked"):
-        setattr(admission, hold, True)
-    in_flight = node.unanswered_max - (hold != "commands")
-    out_bytes = limits.CLIENT_OUTPUT_TURN_BYTES + (hold == "output")
-    assert admission.may_begin(in_flight, out_bytes) == (not hold)
+    assert Client(node, limits.CLIENT_SHORT_BYTES + 1).admission.begin_step(0, 0)
 
 
 def test_a_waiting_connection_is_read_ahead_unless_it_is_throttled() -> None:

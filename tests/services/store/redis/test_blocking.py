@@ -24,12 +24,12 @@ assert [slot_of(key) // 8192 for key in (b"a", b"b", b"c", b"d")] == [1, 0, 0, 1
 
 
 class Cluster:
-    def __init__(self, consensus: str = "raft", level: int = 5) -> None:
-        self.group = group = NodeGroup((NAMES, NAMES), consensus, level=level)
+    def __init__(self, consensus: str = "raft") -> None:
+        self.group = group = NodeGroup((NAMES, NAMES), consensus)
         self.states: dict[str, ServerState[RedisSession]] = {
             name: ServerState(
                 group[name].router,
-                SimpleNamespace(name=name, level=Level(level), is_hidden=lambda name: False),
+                SimpleNamespace(name=name, level=Level(), is_hidden=lambda name: False),
                 TABLE,
             )
             for name in NAMES
@@ -320,13 +320,6 @@ def test_errors(line: str, error: str) -> None:
     assert Talk().line(line).startswith(error)
 
 
-def test_an_old_feature_level_refuses_them() -> None:
-    talk = Talk()
-    talk.router.level = Level(4)
-    assert "cluster upgrade" in talk.line("BRPOP q 0")
-    assert "cluster upgrade" in talk.line("XREAD BLOCK 0 STREAMS q $")
-
-
 def test_a_transaction_does_not_wait() -> None:
     talk = Talk()
     for line in ("MULTI", "BLPOP q 0", "BRPOPLPUSH q q 0", "XREAD BLOCK 0 STREAMS q $"):
@@ -370,7 +363,7 @@ def test_malformed_waits_of_a_peer_are_answered_once() -> None:
 
 
 def test_an_entry_wakes_one_consumer_of_each_group() -> None:
-    cluster = Cluster(level=6)
+    cluster = Cluster()
     for group in "gh":
         cluster.ask(f"XGROUP CREATE b {group} $ MKSTREAM")
     first, second, third, other = (

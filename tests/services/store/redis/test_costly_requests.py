@@ -174,7 +174,7 @@ def test_packed_replies_leave_room_for_the_streams_of_long_reads(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(relay, "STREAMS_SERVED_MAX", 8)
-    exporter = cluster(5)["a"].router.relay
+    exporter = cluster()["a"].router.relay
     for _ in range(8):
         exporter.export(streams.PackedStream(PAIRS))
     assert isinstance(exporter.export(streams.JoinedStream([PAIRS])), replies.StreamHandle)
@@ -189,16 +189,16 @@ def test_a_transaction_with_too_large_a_reply_still_writes_but_stops_reading() -
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(("name", "level"), [("a", 5), ("b", 5), ("b", 4), ("b", 2)])
+@pytest.mark.parametrize("name", ["a", "b"])
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_long_replies_are_the_same_through_any_node_and_level(
-    name: str, level: int, protocol: int, monkeypatch: pytest.MonkeyPatch
+def test_long_replies_are_the_same_through_any_node(
+    name: str, protocol: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lines = ["HGETALL {t}h", "HSCAN {t}h 0 COUNT 300", "GET {t}none", "INCR {t}h", "KEYS {t}1*"]
     commands = [line.split() for line in [*lines, "SCAN 0 COUNT 200", "HKEYS {t}h"] * 3]
 
-    def asked(name: str, level: int) -> tuple[Any, int]:
-        group = cluster(level)
+    def asked(name: str) -> tuple[Any, int]:
+        group = cluster()
         for node in group.nodes.values():
             for shard in node.shards:
                 shard.machine.apply = partial(in_steps, shard.machine)
@@ -213,27 +213,21 @@ def test_long_replies_are_the_same_through_any_node_and_level(
         return [finished(store.applying(*entry))[1] for entry in entries]
 
     monkeypatch.setattr(node_group, "Store", type("Open", (Store,), {}))
-    expected, _ = asked("a", level)
+    expected, _ = asked("a")
     monkeypatch.setattr(stepwise, "STORE_UNPACKED_ITEMS_MAX", 500)
     monkeypatch.setattr(relay, "STREAM_ARRAY_ITEMS", 500)
-    assert asked(name, level) == (expected, name == "b" and level > 2)
+    assert asked(name) == (expected, name == "b")
 
 
-@pytest.mark.parametrize("level", [4, 5])
-def test_a_long_array_is_a_stream_only_from_level_five_on(level: int) -> None:
-    exporter = cluster(level)["a"].router.relay
+def test_a_long_array_is_a_stream() -> None:
+    exporter = cluster()["a"].router.relay
     packed = exporter.pack(["OK"] * 10_000)
-    if level == 4:
-        assert replies.unpack(packed) == ["OK"] * 10_000
-    else:
-        (id,) = exporter.exported
-        assert packed == b"\xc7\x19\x04" + id + (10_000).to_bytes(8, "little") + b"a"
+    (id,) = exporter.exported
+    assert packed == b"\xc7\x19\x04" + id + (10_000).to_bytes(8, "little") + b"a"
 
 
 def collected(pieces: list[bytes], count: int) -> Any:
-    reader = relay.StreamRelay(
-        lambda *_: True, lambda _: True, lambda: 0.0, Scheduler(), None, bytes
-    )
+    reader = relay.StreamRelay(lambda *_: True, lambda _: True, lambda: 0.0, Scheduler(), bytes)
     stream = reader.open_remote("a", 0, [], bytes(16) + count.to_bytes(8, "little") + b"a")
     stream.pieces = lambda: iter(pieces)
     return finished(reader.collected(stream))[1]
@@ -258,7 +252,7 @@ def test_the_parts_of_a_long_array_keep_their_format_and_bad_ones_are_refused() 
 
 def after_a_lost_reply(reads: int) -> Any:
     """Return the reply to a transaction, of which the leader loses the first long reply."""
-    group = cluster(5)
+    group = cluster()
     client = Client(group, "b")
     client.ask(["HSET", "h", *PAIRS])
     exporter = group["a"].router.relay

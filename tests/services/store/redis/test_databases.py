@@ -3,19 +3,14 @@
 from __future__ import annotations
 
 import random
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from services.store.redis.conversation import Error, Talk
 from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
-from ringleader._internal import features
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.datadir import level
-from ringleader.services.store.catalog import DatabaseCatalog
 from ringleader.services.store.redis import cursors
 
 OK, QUEUED = b"OK", b"QUEUED"
@@ -130,7 +125,7 @@ def test_only_flushall_visits_other_databases(talk: Talk, flush: str, database: 
 
 def test_no_cursor_of_database_0_names_another_database() -> None:
     shard_of_slot = [0] * 8192 + [2] * 8192  # shard 1 is a database that is older than the split
-    assert {cursors.decode(cursor, shard_of_slot, 5)[0] for cursor in range(9)} == {0, 2}
+    assert {cursors.decode(cursor, shard_of_slot)[0] for cursor in range(9)} == {0}
 
 
 def test_a_connection_in_a_database_is_never_redirected(talk: Talk) -> None:
@@ -147,23 +142,6 @@ def test_select_is_shown_and_checked(talk: Talk) -> None:
         assert isinstance(talk.line(text), Error)
     assert b" db=15 " in talk.line("CLIENT INFO")
     assert talk.line("CONFIG GET databases") == [b"databases", b"16"]
-    old = Talk()
-    old.router.level = level.Level(features.DATABASES - 1)
-    assert "ringleader cluster upgrade --finish" in old.line("SELECT 1")
-    assert old.line("SELECT 0") == OK
-    assert old.line("CONFIG GET databases") == [b"databases", b"1"]
-
-
-def test_select_works_while_a_new_cluster_activates_its_level(talk: Talk) -> None:
-    talk.router.level = level.Level(level.FIRST, level.NEWEST, is_known=False)
-    assert talk.line("SELECT 1") == OK
-    talk.router.level.is_known = True
-    assert isinstance(talk.line("SELECT 1"), Error)
-
-
-def test_a_node_without_a_map_expects_databases() -> None:
-    runtime: Any = Mock(level=level.Level(level.NEWEST), config=SimpleNamespace(epoch=0))
-    assert DatabaseCatalog(runtime).may_exist
 
 
 def test_without_a_coordinator_only_flushdb_deletes(talk: Talk) -> None:
@@ -208,8 +186,9 @@ def test_random_pipelines_match_a_model(talk: Talk, seed: int) -> None:
 
 @pytest.mark.parametrize("database", [0, 1])
 @pytest.mark.parametrize("text", ["UNCERTAIN lost", "CLUSTERDOWN none", "TRYAGAIN busy"])
-def test_no_answer_closes_the_connection_after_the_earlier_replies(
-    database: int, text: str
+@pytest.mark.parametrize("failed_at", [0, 1])
+def test_a_connection_closes_in_place_of_an_error_only_if_that_repeats_no_write(
+    database: int, text: str, failed_at: int
 ) -> None:
     warnings: list[dict[str, str]] = []
     talk = Talk(FakeRouter(deferred=True), warn=lambda event, **fields: warnings.append(fields))
@@ -217,10 +196,10 @@ def test_no_answer_closes_the_connection_after_the_earlier_replies(
     slots = []
     talk.router.begin_writes = lambda origin, writes, shard, waiters: not slots.extend(waiters)
     talk.session.receive(packed("INCR a;INCR a;INCR a"))
-    for slot, reply in zip(slots[::-1], (4, ReplyError(text), 2), strict=True):
-        slot.resolve(reply)
-    replies = talk.commit()
-    assert (replies[0], len(replies)) == (2, 1 if database else 3)
-    assert talk.session.is_finished == bool(database)
-    assert [it["error"] for it in warnings] == [text] * database
-    assert talk.state.unanswered_connections == database
+    for at, slot in reversed([*enumerate(slots)]):
+        slot.resolve(2 if at < failed_at else ReplyError(text))
+    closes = bool(database) and not failed_at and not text.startswith("UNCERTAIN")
+    assert len(talk.commit()) == (0 if closes else 3)
+    assert talk.session.is_finished == closes
+    assert [it["error"] for it in warnings] == [text] * closes
+    assert talk.state.unanswered_connections == closes

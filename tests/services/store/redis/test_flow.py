@@ -102,7 +102,7 @@ def test_the_writes_of_a_client_whose_socket_is_lost_go_on_and_its_reads_do_not(
     router = FakeRouter(deferred=True, shard_count=1)
     server, connection = connected(router)
     connection.data_received((encoded("RPUSH", "q", 1, 2) + encoded("LLEN", "q")) * 100)
-    assert router.begun_count == 62
+    assert router.begun_count == 64
     connection.connection_lost(ConnectionResetError())
     while server.connections:
         assert router.is_dirty or server.loop.soon
@@ -110,7 +110,7 @@ def test_the_writes_of_a_client_whose_socket_is_lost_go_on_and_its_reads_do_not(
         server.flush()
         server.loop.turn()  # a busy machine ends the client's slice early
     assert router.stores[0].read([b"LLEN", b"q"]) == 200
-    assert (router.begun_count, server.connections, server.state.dropped_commands) == (131, {}, 0)
+    assert (router.begun_count, server.connections, server.state.dropped_commands) == (132, {}, 0)
 
 
 @pytest.mark.parametrize("hides_failover", [False, True])

@@ -32,10 +32,9 @@ FIELDS = {b"%d" % at: b"%01000d" % at for at in range(6000)}
 PAIRS = [item for pair in FIELDS.items() for item in pair]
 
 
-def cluster(level: int = 3) -> NodeGroup:
+def cluster() -> NodeGroup:
     group = NodeGroup(hosts=(NAMES, NAMES))
     for node in group.nodes.values():
-        node.router.relay.level = Level(level)
         for shard in node.shards:
             shard.machine.reply_bytes_max = 2**20
     group.lead("a", 0)
@@ -46,7 +45,7 @@ def cluster(level: int = 3) -> NodeGroup:
 class Client:
     def __init__(self, group: NodeGroup, name: str, **settings: Any) -> None:
         self.group = group
-        node = SimpleNamespace(name=name, level=Level(3), is_hidden=lambda name: False)
+        node = SimpleNamespace(name=name, level=Level(), is_hidden=lambda name: False)
         state = ServerState(group[name].router, node, TABLE, **settings)
         self.session = RedisSession(state, lambda session: None)
         self.writes: list[bytes] = []
@@ -80,10 +79,10 @@ def as_map(reply: Any) -> Any:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(("name", "level", "protocol"), [("a", 3, 3), ("b", 3, 2), ("b", 2, 3)])
-def test_a_hash_is_read_at_its_place_in_a_pipeline(name: str, level: int, protocol: int) -> None:
-    group = cluster(level)
-    client = Client(group, name, output_bytes_max=2**20 if level == 3 else 2**26)
+@pytest.mark.parametrize(("name", "protocol"), [("a", 3), ("b", 2)])
+def test_a_hash_is_read_at_its_place_in_a_pipeline(name: str, protocol: int) -> None:
+    group = cluster()
+    client = Client(group, name, output_bytes_max=2**20)
     client.session.protocol = protocol
     lines = ("HGETALL h", "MULTI", "HKEYS h", "DEL h", "EXEC", "HLEN h")
     got = client.ask(["HSET", "h", *PAIRS], *map(str.split, lines))
@@ -91,7 +90,7 @@ def test_a_hash_is_read_at_its_place_in_a_pipeline(name: str, level: int, protoc
     assert as_map(got[1]) == FIELDS
     assert (sorted(got[5][0]), got[5][1], got[6]) == (sorted(FIELDS), 1, 0)
     assert not group["a"].router.relay.exported
-    assert bool(group[name].router.relay.asked) == (name == "b" and level == 3)
+    assert bool(group[name].router.relay.asked) == (name == "b")
 
 
 @pytest.mark.ci

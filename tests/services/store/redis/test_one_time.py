@@ -116,15 +116,6 @@ def test_only_a_shard_that_needs_the_time_gets_a_second_prepare(
     assert [two_phase.time_in(it) is not None for it in prepares[2:]] == [False, False, True]
 
 
-def test_level_5_gets_nothing_that_it_cannot_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = Cluster(level=5)
-    prepares = logged(cluster, monkeypatch)
-    assert cluster.ask("MULTI;SET X 1 EX 9;SET Y 1 EX 9;EXEC")[-1] == [b"OK", b"OK"]
-    assert cluster.ask("EVAL return(redis.call('incr',KEYS[2])) 2 X Y") == [2]
-    assert "XADD with *" in cluster.ask("EVAL redis.call('xadd',KEYS[2],'*','f',1) 2 X Z")[0]
-    assert [two_phase.flags_in(it) & ~3 for it in prepares] == [0] * 4
-
-
 def test_a_shard_that_waits_for_a_lost_coordinator_aborts(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,6 @@ from support.resp import encoded
 from support.store_parts import redis_server
 
 from ringleader import limits
-from ringleader.runtime.datadir.level import Level
 from ringleader.services.store.redis import pubsub as module
 from ringleader.services.store.redis.commands import pubsub as commands
 
@@ -222,10 +221,3 @@ def test_subscribers_are_listed() -> None:
     assert {b"pubsub_clients:1", b"pubsub_channels:1", b"pubsub_patterns:1"} <= info
     assert publisher.line("CLIENT KILL TYPE pubsub") == 1
     assert publisher.line("PUBSUB CHANNELS") == []
-
-
-def test_an_older_level_refuses_pub_sub() -> None:
-    router = FakeRouter()
-    router.level = Level(4)
-    for line in ("PUBLISH c m", "SUBSCRIBE c"):
-        assert "cluster upgrade" in Talk(router).line(line)

@@ -41,7 +41,7 @@ def test_a_move_leaves_its_worker_time_to_fork(pop, confirmed_s, has_heartbeat):
     """RQ records its job on the child's connection, while that of the move is quiet."""
     now_s = 0
     router = Mock(clock=Mock(now_s=lambda: now_s))
-    watch = PeerWatch(router, None, Mock(), lambda: True)
+    watch = PeerWatch(router, None, Mock())
     redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), watch)
     receipts = Receipts(Mock(progress_of=lambda transport: None), lambda: now_s)
     client = Mock(receipts=receipts, database=1, blocker=None)
@@ -52,5 +52,38 @@ def test_a_move_leaves_its_worker_time_to_fork(pop, confirmed_s, has_heartbeat):
         receipts.following_write(CallbackWaiter(ignore)).resolve(1)
     (delivery,) = redelivery.unsettled[0].open.values()
     for now_s in range(confirmed_s + 1):
-        verdict = redelivery._verdict(delivery, committed_s=now_s, busy_s=0)
+        verdict = redelivery._verdict(delivery, committed_s=now_s, heard_s=now_s)
         assert verdict is (True if now_s == confirmed_s else None)
+
+
+@pytest.mark.parametrize(
+    ("blocks", "host", "closed_s", "returns"),
+    [(True, "a", 1, True), (False, "a", 1, False), (True, "b", 1, False), (True, "a", 0, False)],
+)
+def test_an_unanswered_command_returns_only_what_its_own_worker_may_have_dropped(
+    blocks, host, closed_s, returns
+):
+    now_s = 0
+    router = Mock(clock=Mock(now_s=lambda: now_s))
+    watch = PeerWatch(router, None, Mock())
+    redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), watch)
+    receipts = Receipts(Mock(progress_of=lambda transport: None), lambda: now_s)
+    client = Mock(receipts=receipts, database=1, host="a", blocker=blocks or None)
+    redelivery.wrap(client, 1, [b"LPOP", b"queue"], 0, CallbackWaiter(ignore))[-1].resolve(b"job")
+    receipts.will_write(Mock(get_write_buffer_size=lambda: 0), 9, 1)
+    now_s = closed_s
+    receipts.end()
+    now_s = 1
+    watch.note_failure(1, host)
+    (delivery,) = redelivery.unsettled[0].open.values()
+    assert redelivery._verdict(delivery, committed_s=1, heard_s=1) is not returns
+
+
+def test_the_nodes_are_watched_until_the_last_delivery_is_settled():
+    router, watch = Mock(clock=Mock(now_s=lambda: 0)), Mock()
+    redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), watch)
+    client = Mock(receipts=None, database=0, blocker=None)
+    redelivery.wrap(client, 1, [b"LPOP", b"queue"], 0, CallbackWaiter(ignore))[-1].resolve(b"job")
+    assert not redelivery.databases  # as after the request for a split
+    redelivery.poll()
+    assert watch.poll.called

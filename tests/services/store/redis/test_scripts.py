@@ -149,7 +149,7 @@ def test_database_0_allows_only_the_declared_slots() -> None:
 def test_a_stopped_script_changes_nothing(
     talk: Talk, monkeypatch: pytest.MonkeyPatch, rest: str, why: str
 ) -> None:
-    limits = {"RELEASED_COMMANDS_MAX": 200, "TRANSACTION_BYTES_MAX": 2**16}
+    limits = {"SCRIPT_ENTRY_WRITES_MAX": 200, "TRANSACTION_BYTES_MAX": 2**16}
     for name, value in (limits | {"SCRIPT_BYTES_MAX": 2**20, "LUA_REPLY_ITEMS_MAX": 2000}).items():
         monkeypatch.setattr(scripts if name.startswith("LUA") else script_calls, name, value)
     if why == "script_ms_max":

@@ -58,7 +58,7 @@ def test_protected_mode(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
     async def main() -> None:
-        async with serving(is_protected=lambda: True, handshake_s_max=0.1, sweep_s=0.05) as server:
+        async with serving(is_protected=True, handshake_s_max=0.1, sweep_s=0.05) as server:
             await server.listen_on_second_port(port := free_ports(1)[0])
             assert (await asyncio.wait_for(said(port, ""), 60)).startswith(b"-DENIED")
 

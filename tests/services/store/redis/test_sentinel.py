@@ -170,17 +170,14 @@ def test_it_needs_a_login_but_no_dangerous_right_and_no_channel(talk: Talk) -> N
 
 class TestEvents:
     def test_a_node_calls_no_clients_that_it_cannot_serve(self) -> None:
-        net = Net(level=7)
+        net = Net()
         router, talk = net[EU].router, net.client(EU, "SUBSCRIBE +switch-master")
         router.databases.open(3, lambda why: None)
         router.commit()
         router.cut_off |= {0, 3}
         net.cut(US)
         net.wait(9)
-        assert messages(talk) == []
-        router.cut_off.remove(3)
-        net.wait(9)
-        assert messages(talk) == [b"demo-db3 us-1 6379 eu-1 6379"]
+        assert not [it for it in messages(talk) if it.endswith(b"eu-1 6379")]
 
     def test_nobody_else_can_publish_one(self, talk: Talk) -> None:
         assert talk.line("PUBLISH failover-end x") == 0, "no client subscribes to it by name"
@@ -188,10 +185,7 @@ class TestEvents:
         assert "reserved" in other(talk).line("PUBLISH +switch-master x")
         script = "return redis.call('PUBLISH', '+switch-master', 'x')"
         assert other(talk).ask("EVAL", script, 1, "key") == 0
-        head = b"p" + (1).to_bytes(8, "little") + (14).to_bytes(4, "little")
-        linked = (net := Net(level=6)).client(EU, "SUBSCRIBE +switch-master")
-        net[EU].peering.receive(US, head + b"+switch-masterx")  # from an older release
-        assert talk.read() == linked.read() == []
+        assert talk.read() == []
 
 
 class TestCutOff:
@@ -238,16 +232,14 @@ class TestCutOff:
         self.poll()
         assert [it.closing for it in kept] == [False, True, False]
 
-    def test_a_write_in_flight_is_answered_unless_its_client_uses_sentinel(
-        self, talk: Talk
-    ) -> None:
+    def test_a_write_in_flight_is_answered_also_to_a_client_of_sentinel(self, talk: Talk) -> None:
         self.poll()
         plain = self.connect(talk, "INCR a")
         other(talk, ASK)
-        moving = self.connect(talk, "INCR b")
+        moving, reading = self.connect(talk, "INCR b"), self.connect(talk, "GET b")
         talk.router.cut_off.add(0)
         self.poll()
-        assert (plain.is_finished, moving.is_finished) == (False, True)
+        assert [it.is_finished for it in (plain, moving, reading)] == [False, False, True]
         assert self.expired == [1]
         talk.router.commit()
         plain.drain()

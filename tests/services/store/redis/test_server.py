@@ -31,12 +31,18 @@ from services.store.redis.fake_router import FakeCoordinator, FakeRouter
 from support import waiting
 from support.resp import encoded
 
-from ringleader.limits import CLIENT_GIVE_UP_SECONDS, TLS_TURN_SECONDS
+from ringleader.limits import (
+    CLIENT_GIVE_UP_SECONDS,
+    CLIENT_QUEUE_SECONDS,
+    OVERLOAD_DEPARTURES,
+    TLS_TURN_SECONDS,
+)
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.password import admin_password
 from ringleader.runtime.net.handshake import TlsContext
 from ringleader.runtime.net.listener import NO_ROOM, Listener
 from ringleader.runtime.net.tls import any_port
+from ringleader.services.store.redis.accept_queue import REFUSAL, AcceptQueue
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 
@@ -656,9 +662,9 @@ class TestProtectedMode:
     )
     def test_who_is_served(self, host: str | None, is_served: bool) -> None:
         for settings, serves in (
-            ({"is_protected": lambda: True}, is_served),
-            ({"is_protected": lambda: False}, True),
-            ({"is_protected": lambda: True, "password": "p"}, True),
+            ({"is_protected": True}, is_served),
+            ({"is_protected": False}, True),
+            ({"is_protected": True, "password": "p"}, True),
         ):
             router = FakeRouter()
             server = RedisServer(ClientSettings(**with_users(settings)), router, router)
@@ -695,7 +701,7 @@ class TestProtectedMode:
         text = commands.replace("LOGIN", f"AUTH admin:key {admin_password(b'key')}")
 
         async def main() -> None:
-            async with serving(is_protected=lambda: True) as server, wire(server) as client:
+            async with serving(is_protected=True) as server, wire(server) as client:
                 server.state.users.use_admin_key(b"key")
                 await client.send(b"".join(encoded(*it.split()) for it in text.split(";")))
                 lines = (await client.rest()).decode().splitlines()
@@ -836,10 +842,37 @@ def test_only_an_overloaded_node_drops_a_client_that_left_before_it_was_accepted
                 client.sendall(encoded("INCR", "a") * 3)
                 time.sleep(CLIENT_GIVE_UP_SECONDS + 0.05)  # the server's loop stands still
             await until(lambda: server.state.connections_count and not server.connections)
-            assert server.state.dropped_commands == 3 * is_overloaded
+            assert server.state.accept_queue.refused_count == is_overloaded
             async with wire(server) as client:
                 await client.send(encoded("INCR", "a"))
                 assert await client.line() == (b":1\r\n" if is_overloaded else b":4\r\n")
+
+    run(main())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows how long a client has waited")
+@pytest.mark.parametrize("departures", [OVERLOAD_DEPARTURES - 1, OVERLOAD_DEPARTURES])
+def test_only_while_clients_give_up_is_a_connection_refused_that_has_waited(
+    run: Callable[[Any], Any], departures: int
+) -> None:
+    async def main() -> None:
+        async with serving(FakeRouter()) as server:
+            server.state.is_overloaded, address = True, ("127.0.0.1", server.port)
+            with socket.create_connection(address) as late:
+                late.sendall(encoded("INCR", "late"))
+                with socket.create_connection(address) as sender:
+                    sender.sendall(encoded("INCR", "sent"))
+                time.sleep(CLIENT_QUEUE_SECONDS + 0.05)  # the server's loop stands still
+                for _ in range(departures):
+                    server.state.accept_queue.note_departure()
+                reply = await asyncio.to_thread(late.recv, 1000)
+            is_refused = departures == OVERLOAD_DEPARTURES
+            assert reply == (REFUSAL if is_refused else b":1\r\n")
+            server.state.accept_queue = AcceptQueue(time.monotonic)
+            async with wire(server) as client:
+                await client.send(encoded("INCR", "late") + encoded("INCR", "sent"))
+                assert await client.line() == (b":1\r\n" if is_refused else b":2\r\n")
+                assert await client.line() == b":2\r\n"
 
     run(main())
 

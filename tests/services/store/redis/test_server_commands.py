@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import pytest
 from services.store.redis.conversation import Error, Talk
 
-from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.services.store.machine.store import Store
 
 
@@ -36,22 +34,3 @@ def test_they_reach_the_shard_of_their_key() -> None:
         assert talk.line(f"memory usage {key}") > 2
     for wrong in ("OBJECT FREQ a", "MEMORY USAGE", "MEMORY USAGE a b", "MEMORY USAGE a SAMPLES -1"):
         assert isinstance(talk.line(wrong), Error)
-
-
-@pytest.mark.parametrize("line", ["MEMORY USAGE k", "OBJECT ENCODING k"])
-def test_the_first_release_is_never_sent_one(line: str) -> None:
-    talk = Talk()
-    talk.router.level.active = 1
-    assert "needs level 3" in talk.line(line)
-    talk.line("MULTI")
-    assert "needs level 3" in talk.line(line)
-    assert talk.router.begun_count == 0
-
-
-@pytest.mark.parametrize("line", ["RPUSH l a", "PUBLISH c m", "EVAL return 0", "MSETNX a 1 b 2"])
-def test_a_node_that_has_yet_to_learn_the_level_asks_for_a_retry(line: str) -> None:
-    talk = Talk()
-    talk.router.level = Level(made_at=NEWEST, is_known=False)
-    assert talk.line(line).startswith("TRYAGAIN")
-    talk.router.level.is_known = True
-    assert talk.line(line).startswith(("ERR", "CROSSSLOT"))

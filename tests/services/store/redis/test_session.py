@@ -14,7 +14,6 @@ from support.resp import encoded
 from ringleader.errors import MisuseError
 from ringleader.limits import CLIENT_WATCHED_KEYS_MAX, STORE_KEY_BYTES_MAX
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.datadir.level import Level
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.session import RedisSession
@@ -438,17 +437,15 @@ class TestShards:
     def test_one_part_may_have_taken_effect(self, uncertain: int) -> None:
         """Then the whole may have, whatever became of the others."""
         router = FakeRouter()
-        router.level = Level(4)  # where MSET is divided like the others
         talk = Talk(router)
         unknown = ReplyError("UNCERTAIN it may have taken effect")
         shard = router.shard_of_slot[uncertain]  # the slots of "a" and "b"
         router.refusing = {shard: unknown}
-        for line in ("MSET a 1 b 2", "DEL a b", "UNLINK a b"):
+        for line in ("DEL a b", "UNLINK a b"):
             assert talk.line(line) == unknown.text
         router.refusing = dict.fromkeys(range(4), ReplyError("CLUSTERDOWN not executed"))
         router.refusing[shard] = unknown
-        for line in ("MSET a 1 b 2", "DEL a b"):
-            assert talk.line(line) == unknown.text
+        assert talk.line("DEL a b") == unknown.text
 
     def test_a_command_with_a_part_that_is_too_long_does_nothing(self) -> None:
         router = FakeRouter()
@@ -603,18 +600,6 @@ class TestTransactions:
             "ERR the transaction is too large: at most 3 commands and 33554432 bytes",
             "EXECABORT Transaction discarded because of previous errors.",
         ]
-
-    @pytest.mark.parametrize(("level", "reply"), [(7, "EXECABORT"), (8, "[0, 0, 0, 0]")])
-    def test_a_long_transaction_needs_level_8(
-        self, level: int, reply: str, monkeypatch: Any
-    ) -> None:
-        monkeypatch.setattr(
-            "ringleader.services.store.redis.commands.transactions.RELEASED_COMMANDS_MAX", 3
-        )
-        talk = Talk()
-        talk.session.state.cluster.level.active = level
-        replies = [talk.line(text) for text in ("MULTI", *["DEL k"] * 4, "EXEC")]
-        assert str(replies[-1]).startswith(reply)
 
     def test_quit_and_reset_within(self) -> None:
         talk = Talk()
@@ -867,7 +852,7 @@ class TestCluster:
 
 
 class TestKnownScripts:
-    """Below level 5, a few scripts are recognised by their SHA1."""
+    """A few scripts are recognised by their SHA1 where their text is not loaded."""
 
     RELEASE = "c3f8721cbb97f72bc19e972846bd7aaf91901658"
     EXTEND = "a4e8783852e6b949f9ef3a97212805108459a890"
@@ -875,11 +860,6 @@ class TestKnownScripts:
     #: Since redis-py 8.2.
     NEW_EXTEND = "f335028e570b0f7f958d558097d9857b8dd9b09b"
     NEW_REACQUIRE = "86adac77e1e4eac7090cbbe12386ad98a2b4124c"
-
-    @pytest.fixture
-    def talk(self, talk: Talk) -> Talk:
-        talk.router.level.active = 4
-        return talk
 
     def test_a_time_that_is_not_positive(self, talk: Talk) -> None:
         """The new scripts leave the lock as it is, the old ones delete it."""
@@ -927,9 +907,6 @@ class TestKnownScripts:
     @pytest.mark.parametrize(
         ("text", "error"),
         [
-            ("EVAL x 0", "ERR scripts need level 5"),
-            ("SCRIPT LOAD x", "ERR scripts need level 5"),
-            (f"EVALSHA_RO {RELEASE} 1 a b", "ERR scripts need level 5"),
             ("EVALSHA x 0", "NOSCRIPT No matching script. Please use EVAL."),
             (f"EVALSHA {RELEASE} 2 a b c", "ERR this script takes 1 key and 1 arguments"),
             (f"EVALSHA {RELEASE} 9 a", "ERR Number of keys can't be greater than number of args"),
@@ -941,10 +918,6 @@ class TestKnownScripts:
     )
     def test_refusals(self, talk: Talk, text: str, error: str) -> None:
         assert talk.line(text).startswith(error)
-
-    def test_script_exists(self, talk: Talk) -> None:
-        assert talk.line(f"SCRIPT EXISTS {self.RELEASE} x {self.EXTEND}") == [1, 0, 1]
-        assert talk.line("SCRIPT FLUSH SYNC") == b"OK"
 
 
 class TestFuzz:

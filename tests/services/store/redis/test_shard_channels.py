@@ -65,8 +65,6 @@ def test_a_message_reaches_other_nodes_or_closes_its_subscribers() -> None:
     assert (sharded.session.closing, plain.session.closing) == (True, False)
 
 
-def test_it_needs_level_9_and_its_names_cannot_be_forged() -> None:
-    for line in ("SPUBLISH c m", "SSUBSCRIBE c"):
-        assert "needs level 9" in Net(8).ask(EU, line)
+def test_its_names_cannot_be_forged() -> None:
     assert "reserved" in Talk().ask("PUBLISH", SHARD + b"c", "m")
     assert "reserved" in Talk().ask("SUBSCRIBE", SHARD + b"c")

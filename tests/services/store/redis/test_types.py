@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+from services.store.redis import conversation
 from services.store.redis.conversation import Talk
 from services.store.redis.fake_router import FakeRouter
 from support.store_parts import Shard
@@ -14,27 +15,31 @@ from ringleader.errors import FormatError
 from ringleader.runtime.base.replies import Members, Pairs, Rows, encoded, pack, unpack
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import ValueStream, held_bytes
-from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.datadir.level import NEWEST
+from ringleader.services.store.machine.commands import COMMANDS
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
+from ringleader.services.store.redis.commands import gates
+from ringleader.services.store.redis.commands.table import TABLE
+from ringleader.services.store.redis.dispatch import build_table
 
 MANY = [b"%d" % at for at in range(3000)]
 
 
-def test_an_old_cluster_refuses_until_it_is_upgraded() -> None:
-    upgraded = Talk()
-    assert upgraded.line("LPUSH k a") == 1  # which must not open the gate of another node
+def test_a_command_of_a_later_level_waits_for_that_level(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(command := COMMANDS[b"LPUSH"], "level", NEWEST + 1)
+    local = [*filter(None, (entry[2] for entry in TABLE.values())), gates._gate(command)]
+    monkeypatch.setattr(conversation, "TABLE", build_table(local))
     talk = Talk()
-    talk.router.level = Level(4)
-    for _ in range(2):
-        for line in ("LPUSH k a", "lpush k a", "Lpush k a b", "SPOP k", "LLEN k", "RENAME k k"):
-            assert "ringleader cluster upgrade" in talk.line(line)
+    script = "return redis.call('LPUSH', 'k', 'a')"
+    for words in (("LPUSH", "k", "a"), ("lpush", "k", "a"), ("EVAL", script, 1, "k")):
+        assert "ringleader cluster upgrade" in talk.ask(*words)
     talk.line("MULTI")
-    assert "ringleader cluster upgrade" in talk.line("SADD k a")
+    assert "ringleader cluster upgrade" in talk.line("LPUSH k a")
     assert talk.line("EXEC").startswith("EXECABORT")
-    talk.router.level = upgraded.router.level
-    assert [talk.line("LPUSH k a"), talk.line("lpush k a")] == [1, 2]
+    talk.router.level.raise_to(NEWEST + 1)
+    assert [talk.line("LPUSH k a"), talk.ask("EVAL", script, 1, "k")] == [1, 2]
 
 
 @pytest.mark.parametrize("line", ["RENAME a b", "SMOVE a b m", "SUNION a b"])
@@ -139,21 +144,18 @@ def test_shapes_between_nodes() -> None:
             unpack(bytes.fromhex(wrong))
 
 
-@pytest.mark.parametrize(("level", "removed"), [(5, 0), (6, 2)])
-def test_a_range_of_members_is_removed_as_the_level_says(level: int, removed: int) -> None:
-    """Released nodes look only at the lowest score, and so must all replicas of their logs."""
+def test_a_range_of_members_is_removed_whatever_their_scores() -> None:
     talk = Talk()
-    talk.router.level = Level(level)
     for key in "abc":
         talk.line(f"ZADD {key} 10 ant 20 bee 30 cat 40 dog")
     assert talk.line("ZRANGEBYLEX a [bee [cat") == [b"bee", b"cat"]
-    assert talk.line("ZREMRANGEBYLEX a [bee [cat") == removed
+    assert talk.line("ZREMRANGEBYLEX a [bee [cat") == 2
     script = "return redis.call('zremrangebylex', 'b', '[bee', '[cat')"
-    assert talk.ask("EVAL", script, 1, "b") == removed
+    assert talk.ask("EVAL", script, 1, "b") == 2
     talk.line("MULTI")
     talk.line("ZREMRANGEBYLEX c [bee [cat")
-    assert talk.line("EXEC") == [removed]
-    assert [talk.ask("ZCARD", key) for key in "abc"] == [4 - removed] * 3
+    assert talk.line("EXEC") == [2]
+    assert [talk.ask("ZCARD", key) for key in "abc"] == [2] * 3
 
 
 def test_a_large_sorted_set_is_bisected_by_member() -> None:

@@ -81,14 +81,10 @@ class TestFlush:
         assert piped(talk, "MULTI;SET a 2;EXEC")[-1] is None
 
     @pytest.mark.parametrize("flush", ["FLUSHDB", "FLUSHALL", "MULTI;FLUSHDB;MSET a 1 b 1;EXEC"])
-    @pytest.mark.parametrize(("level", "reply"), [(6, None), (7, [b"PONG"])])
-    def test_a_watch_of_a_missing_key_holds(
-        self, talk: Talk, flush: str, level: int, reply: object
-    ) -> None:
-        talk.router.level.active = level
+    def test_a_watch_of_a_missing_key_holds(self, talk: Talk, flush: str) -> None:
         piped(talk, "SET other 1;WATCH absent")
         piped(Talk(talk.router), flush)
-        assert piped(talk, "EXISTS other;MULTI;PING;EXEC")[::3] == [0, reply]
+        assert piped(talk, "EXISTS other;MULTI;PING;EXEC")[::3] == [0, [b"PONG"]]
 
     def test_a_shard_that_fails(self) -> None:
         talk = Talk()
@@ -103,23 +99,6 @@ class TestFlush:
         keyspace.sweep(2**40)
         assert talk.line("FLUSHDB") == b"OK"
         assert keyspace.sweep(25_000)
-
-
-@pytest.mark.parametrize(
-    ("text", "error"),
-    [
-        ("FLUSHALL", "needs level 3"),
-        ("HSCAN h 0", "needs level 3"),
-        (f"EVALSHA {INCR} 1 a 1", "NOAUTH"),
-        (f"EVALSHA {EXTEND} 1 a 1 -5 0", "negative time"),
-    ],
-)
-def test_older_replicas_get_nothing_new(talk: Talk, text: str, error: str) -> None:
-    talk.router.level.active = 2
-    talk.line("SET a 1 PX 100")
-    assert error in talk.line(text)
-    assert error in str(piped(talk, f"MULTI;INCR a;{text};EXEC"))
-    assert piped(talk, "GET a;PTTL a") == [b"1", 100]
 
 
 def test_a_stored_entry_of_level_3() -> None:
@@ -153,16 +132,9 @@ def test_clients_find_the_fields_of_redis() -> None:
 
 
 class TestKnownScripts:
-    @pytest.fixture
-    def talk(self, talk: Talk) -> Talk:
-        talk.router.level.active = 4
-        return talk
-
     def test_counters(self, talk: Talk) -> None:
         incr = f"EVALSHA {INCR} 1 a 5"
         assert piped(talk, f"{incr};SET a 1 NX PX 50;{incr};PTTL a") == [None, b"OK", 6, 50]
-        variant = "return server.call('INCRBY', KEYS[1], ARGV[1])"
-        assert talk.ask("EVAL", variant, 1, "a", 1).startswith("NOAUTH")
 
     @pytest.mark.parametrize("code", ["UNCERTAIN", "CLUSTERDOWN", "TRYAGAIN", "OOM"])
     def test_a_failure_is_not_taken_for_an_overflow(self, talk: Talk, code: str) -> None:
@@ -172,10 +144,6 @@ class TestKnownScripts:
             reply = talk.line(f"EVALSHA {script} 1 b 1")
             assert (reply[:6], reply.partition("failed: ")[2]) == ("NOAUTH", f"{code} why")
         assert talk.line(f"EVALSHA {EXTEND} 1 b me 1 0") == f"{code} why"
-
-    def test_a_rate_limiter_gets_a_plain_error(self, talk: Talk) -> None:
-        script = "redis.call('INCRBY', KEYS[1], ARGV[1]) redis.call('EXPIRE', KEYS[1], 9)"
-        assert talk.ask("EVAL", script, 1, "a", 1).startswith("ERR scripts need")
 
     def test_locks(self, talk: Talk) -> None:
         extend, again = f"EVALSHA {EXTEND} 1 l", f"EVALSHA {REACQUIRE} 1 l"
@@ -188,38 +156,22 @@ class TestKnownScripts:
 
 class TestCursors:
     @pytest.mark.ci
-    @pytest.mark.daily(every=7)
+    @pytest.mark.daily("33")
     @pytest.mark.parametrize("shards", [1, 3, 32, 33, 500])
-    @pytest.mark.parametrize("old_calls", [0, 1, 50])
-    def test_they_fit_a_double_and_old_ones_go_on(self, shards: int, old_calls: int) -> None:
+    def test_they_fit_a_double(self, shards: int) -> None:
         talk = Talk(FakeRouter(shards))
         keys = fill(talk, 600, "MSET")
         cursor, found = b"0", []
-        for call in range(2000):
-            talk.router.level.active = 2 if call < old_calls else 3
+        for _ in range(2000):
             cursor, some = talk.ask("SCAN", cursor, "COUNT", 1)
             found += some
-            assert call < old_calls or int(cursor) < 2**53
+            assert int(cursor) < 2**53
             if cursor == b"0":
                 break
         assert sorted(found) == keys
 
-    def test_the_first_form(self) -> None:
-        assert cursors.following(7, 2**47 + 1, shard_table(64), 2) == 2**53 + 71
-        assert cursors.decode(2**53 + 71, shard_table(64)) == (7, 2**47 + 1)
-
-    @pytest.mark.ci
-    @pytest.mark.daily("33")
-    @pytest.mark.parametrize("shards", [32, 33, 128, 4096])
-    def test_the_two_forms_are_told_apart(self, shards: int) -> None:
-        table = shard_table(shards)
-        top = 2**29 // shards  # the first form reaches 2^53 here
-        for grains, shard, level in product(range(top - 600, top), (0, shards - 1), (2, 3)):
-            cursor = cursors.following(shard, grains << 24, table, level)
-            assert cursors.decode(cursor, table) == (shard, grains << 24)
-
     def test_a_split(self) -> None:
-        cursor = cursors.following(1, 2**47, shard_table(2), 3)
+        cursor = cursors.following(1, 2**47, shard_table(2))
         assert cursor == 8866461774782464
         assert cursors.decode(cursor, shard_table(4)) == (2, 2**47)
 

@@ -9,13 +9,12 @@ runs, so that seeds must be recorded again.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
 from sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
-from sim.scenarios.cluster.founding import Founding, Upgrade
+from sim.scenarios.cluster.founding import Founding, OldDirectories
 from sim.scenarios.cluster.links import BrokenLinks
 from sim.scenarios.cluster.moves import HungDisk
 from support.injection import Changes, patched
@@ -24,8 +23,6 @@ from support.mutants import in_function as Mutant
 
 from ringleader.runtime.admission import Admission
 from ringleader.runtime.datadir.disks import MEMBER, Disks
-from ringleader.runtime.datadir.level import FIRST, NEWEST
-from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.lifecycle.cluster_wait import ClusterWait
 from ringleader.runtime.membership import inspector
@@ -67,9 +64,9 @@ from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, OperatedCluster
 
-#: A node forwards a pipeline without a request id only in rare states, such as a long pipeline
-#: during an upgrade, which the simulated clients do not reach. With this change, it always does.
-WITHOUT_IDS: Changes = ((Router.needs_id, "return self._has_rules and", "return False and"),)
+#: A node forwards a pipeline without a request id only in rare states,
+#: which the simulated clients do not reach. With this change, it always does.
+WITHOUT_IDS: Changes = ((Router.needs_id, "return self._has_rules", "return False"),)
 
 
 def settings(seed: int, **more: Any) -> Settings:
@@ -216,28 +213,6 @@ class Unmounted(ClusterScenario):
             if own and own.state == MEMBER and not own.refetch.incarnation:
                 self.checker.violate(5, f"{node.id} is admitted with an empty disk")
         self.finish()
-
-
-class FirstRelease(ClusterScenario):
-    """The directories are those of the first release, so there is no map until the upgrade is
-    finished.  Before that, nodes lose their logs, and leave and rejoin their groups."""
-
-    def play(self) -> None:
-        site, operator = self.site, self.operator
-        site.is_calm, site.made_at = False, FIRST
-        operator.bootstrap(self.count, 3)
-        for node in self.random.sample([*site.nodes.values()], 2):
-            self.clock.run(self.clock.now_us + 4 * site.election_us)
-            node.crash(site.election_us)
-            node.wipe()
-            self.wait(self._waiting)
-        self.wait(lambda: iter(site.running()[0].process.runtime.raise_level(NEWEST)))
-        self.finish()
-
-    def _waiting(self) -> Iterator[str]:
-        for node in self.site.nodes.values():
-            if node.is_wiped or not node.is_serving or node.process.runtime.waiting:
-                yield f"{node.id} has not fetched its data"
 
 
 class CancelledPolicy(ClusterScenario):
@@ -414,9 +389,6 @@ MUTANTS = {
     "takeover-does-not-wait-for-the-others": Mutant(
         "20", LocalReplicas.take_over, "it in reports and reports[it].saved >= epoch", "True",
         "none", LostMajority),
-    "lost-replica-returns-before-its-removal": Mutant(
-        "5", rejoin.grant, "if name not in membership.members:\n            return DONE",
-        "if True:\n            return DONE", "none", FirstRelease),
     "shards-start-before-the-first-map": Mutant(
         "20", LocalReplicas._begin, "if is_early or ", "if ", "none", Founding()),
     "a-new-node-records-disks": Mutant(
@@ -425,11 +397,9 @@ MUTANTS = {
     "discovery-loses-the-places-of-peers": Mutant(
         "20", ClusterWait._bootstrap, "nodes[peer.name] = next(", "next(", "none",
         Founding(is_from_environment=True)),
-    "the-end-of-an-upgrade-forgets-the-replicas": Mutant(
+    "the-first-map-forgets-the-replicas": Mutant(
         "12 14", LocalReplicas.hold_first, "{**replicas, **self.held}", "{**replicas}", "none",
-        Upgrade(FIRST)),
-    "the-map-stays-at-its-level": Mutant(
-        "12", coordinator.Coordinator._reconcile, "> old.head.level", "< 0", "none", Upgrade(5)),
+        OldDirectories),
     "a-broken-link-waits-for-its-timeout": Mutant(
         "21", Detours._is_broken, "back = peer.incoming", "return False", "none", BrokenLinks()),
     "a-switch-sends-nothing-again": Mutant(

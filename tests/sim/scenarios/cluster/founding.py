@@ -1,8 +1,7 @@
-"""Simulates the two moments at which a cluster gets its features: its founding and an upgrade."""
+"""Simulates the two ways in which a cluster gets its first map: as a new one, and with old data."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass
 
 from ringleader.runtime.datadir import identity, level
@@ -78,39 +77,9 @@ class _FoundingScenario(ClusterScenario):
                 self.checker.violate(20, f"the first map is wrong about {listed}")
 
 
-@dataclass(frozen=True)
-class Upgrade:
-    """Creates runs that begin at an older feature level, and finish their upgrade under faults."""
+class OldDirectories(ClusterScenario):
+    """The usual run, whose nodes begin with directories of the first level, which have no map."""
 
-    level: int
-
-    def __call__(self, settings: Settings) -> Simulation:
-        return _UpgradeScenario(settings, self.level)
-
-
-class _UpgradeScenario(ClusterScenario):
-    """The usual run, whose operator keeps asking for the newest level from a random moment on."""
-
-    def __init__(self, settings: Settings, made_at: int) -> None:
+    def __init__(self, settings: Settings) -> None:
         super().__init__(settings)
-        self.site.made_at = made_at
-        self.clock.after(self.random.randrange(settings.duration_us), self._finish_upgrade)
-
-    def _finish_upgrade(self, _: None) -> None:
-        """Ask a random node to raise the level, until one has done so."""
-        nodes = self.site.running()
-        levels = [node.process.runtime.level for node in nodes]
-        if not any(it.active == level.NEWEST for it in levels):
-            self.clock.after(self.site.election_us // 2, self._finish_upgrade)
-        if nodes and all(it.is_known for it in levels):
-            node = self.random.choice(nodes)
-            node.run(node.process.runtime.raise_level, level.NEWEST)
-
-    def unfinished(self) -> Iterator[str]:
-        """Also yield whatever is still below the newest level."""
-        yield from super().unfinished()
-        if self.checker.map.head.level < level.NEWEST:
-            yield f"the map is at level {self.checker.map.head.level}"
-        for name in self.checker.map.nodes:
-            if self.site.nodes[name].process.runtime.level.active < level.NEWEST:
-                yield f"{name} is below the newest level"
+        self.site.is_old = True

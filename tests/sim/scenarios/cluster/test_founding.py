@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 from sim.scenarios.cluster.cluster_mutants import settings
-from sim.scenarios.cluster.founding import Founding, Upgrade
+from sim.scenarios.cluster.founding import Founding, OldDirectories
 from sim.scenarios.cluster.test_simulated_cluster import sound
 from support.scale import seeds
 
@@ -34,7 +34,7 @@ class LostPartner(ClusterScenario):
         site = self.site
         site.is_calm, site.is_unattended, self.operator.has_locks = False, True, True
         self.operator.bootstrap(2, 1)
-        while not any(it.process.runtime.level.is_known for it in site.running()):
+        while not any(it.process.runtime.peers.disks.state == "member" for it in site.running()):
             self.clock.run(self.clock.now_us + 200)
         assert not self.checker.map.epoch
         site.nodes["n1"].crash(site.election_us)
@@ -53,8 +53,7 @@ def test_two_nodes_with_single_replicas_form_a_cluster_although_one_is_lost() ->
 
 
 @pytest.mark.soak
-@pytest.mark.ci("1-6")
-@pytest.mark.parametrize("level", [1, 4, 5, 6])
+@pytest.mark.ci("1")
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=12))
-def test_an_upgrade_is_finished_under_faults(seed: int, level: int) -> None:
-    sound(settings(seed, duration_us=8 * SECOND), Upgrade(level))
+def test_directories_without_a_map_get_one_under_faults(seed: int) -> None:
+    sound(settings(seed, duration_us=8 * SECOND), OldDirectories)

@@ -12,7 +12,6 @@ from sim.scenarios.cluster.cluster_mutants import (
     TABLE,
     WITHOUT_IDS,
     Failing,
-    FirstRelease,
     Lagging,
     OldOrders,
     Stuck,
@@ -168,12 +167,6 @@ def test_a_move_ends_whoever_dies_at_any_step(step: MoveStep, role: str, consens
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
 def test_a_node_without_its_directory_waits_and_is_fetched_again(seed: int) -> None:
     assert sound(settings(seed, faults="none"), Unmounted).coverage["losses noticed"] == 1
-
-
-@pytest.mark.soak("5")
-@pytest.mark.parametrize("seed", seeds(range(4, 6), soak=24))
-def test_lost_replicas_rejoin_their_groups_before_there_is_a_map(seed: int) -> None:
-    assert sound(settings(seed, faults="none"), FirstRelease).coverage["losses noticed"] == 2
 
 
 def test_replicas_may_lag_behind_a_swap_or_a_split() -> None:

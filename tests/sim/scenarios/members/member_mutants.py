@@ -8,7 +8,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
 from unittest.mock import patch
 
 from support.injection import Changes, Target, load, patched
@@ -16,8 +15,6 @@ from support.mutants import Mutant, Outcome, Table, main
 
 from ringleader.services.objects import jobs, rows
 from ringleader.services.objects.hosting.local import LocalDispatcher
-from ringleader.services.objects.leader import ObjectReplica
-from ringleader.services.objects.replay import ReplayMachine
 from ringleader.sim.runner import Settings
 from ringleader.sim.runner import run as run_once
 from ringleader.sim.scenarios.members import scenario
@@ -41,31 +38,25 @@ def small_indexes() -> Iterator[None]:
         yield
 
 
-def run(changes: Changes, level: int, seed: int) -> Outcome:
-    """Run one seed with `changes` made, in a cluster that begins at a feature level."""
+def run(changes: Changes, _: None, seed: int) -> Outcome:
+    """Run one seed with `changes` made."""
     module = scenario
     if any(isinstance(target, str) for target, _, _ in changes):
         module, changes = load(module, changes), ()
     with small_indexes(), patched(changes):
-        report = run_once(settings(seed), scenario=partial(module.MemberScenario, level=level))
+        report = run_once(settings(seed), scenario=module.MemberScenario)
     if report.failure is None:
         return Outcome(seed)
     return Outcome(seed, frozenset({report.failure.number}), report.failure.text)
 
 
-def _bug(invariants: set[int], target: Target, old: str, new: str, level: int = 7) -> Mutant:
-    return Mutant(((target, old, new),), frozenset(invariants), level)
+def _bug(invariants: set[int], target: Target, old: str, new: str) -> Mutant:
+    return Mutant(((target, old, new),), frozenset(invariants), None)
 
 
 MUTANTS = {
     "a local query does not wait for the commands of its process": _bug(
         {13}, LocalDispatcher.read_local, "machine.index < session.index", "False"
-    ),
-    "the end of replay loses an object": _bug(
-        {13, 15}, ReplayMachine.to_rows, "sorted(self.objects)", "sorted(self.objects)[1:]", 5
-    ),
-    "a part of a new index is lost": _bug(
-        {13, 15}, ObjectReplica._end_commands, "in job.indexing)", "in job.indexing[::-1][:2])", 6
     ),
     "an alarm stays after it has rung": _bug({15}, JOBS, "copy.alarms = {alarm: None}", "pass"),
     "an alarm rings although a batch in flight has moved it": _bug(

@@ -11,7 +11,6 @@ from support.scale import seeds
 from ringleader.limits import ROUND_TRIP_PERIOD_S
 from ringleader.replicated.settings import SERVICE
 from ringleader.runtime.datadir import identity
-from ringleader.runtime.datadir.level import NEWEST
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.members.scenario import MemberScenario
 
@@ -24,7 +23,7 @@ class Stalls(MemberScenario):
     """Three members whose processes `script` pauses during a method."""
 
     def __init__(self, script, settings):
-        super().__init__(settings, NEWEST)
+        super().__init__(settings)
         self.script, self.operator.shards = script, 1
 
     def play(self):

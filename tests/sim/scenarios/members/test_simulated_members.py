@@ -1,4 +1,4 @@
-"""Whole members in the simulator: their promises hold through an upgrade, and bugs are found."""
+"""Whole members in the simulator: their promises hold, and bugs are found."""
 
 from __future__ import annotations
 
@@ -19,12 +19,8 @@ MUST_HAPPEN = (
     "a query answered",
     "a watch answered",
     "alarms",
-    "alarms refused before the upgrade",
     "crashes",
     "leader tasks",
-    "replicas seen under replay",
-    "upgrades from level 5 under faults",
-    "upgrades from level 6 under faults",
 )
 
 

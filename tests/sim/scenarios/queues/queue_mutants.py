@@ -16,8 +16,8 @@ from support.mutants import in_function as Mutant
 
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.sessions import Session
+from ringleader.runtime.routing import abandoning
 from ringleader.runtime.routing.requests import Requests, _Session
-from ringleader.runtime.routing.router import Router
 from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
@@ -286,7 +286,7 @@ MUTANTS = {
     "failure-of-another-node-is-ignored": Mutant(
         "17", PeerWatch.poll, "self.failed_s[database] = now_s", "pass", FAULTS, Recording),
     "silent-node-is-not-awaited": Mutant(
-        "17", Redelivery._verdict, "min(committed_s, peers.heard_s[database])", "committed_s",
+        "17", Redelivery._verdict, "min(committed_s, heard_s)", "committed_s",
         FAULTS, RecordingCutOff),
     "long-job-returns-after-a-failure": Mutant(
         "17", Redelivery._verdict, "if not receipts.is_open:", "if True:", FAULTS, LongJob),
@@ -294,12 +294,13 @@ MUTANTS = {
         "17", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
         RedeliveryScenario),
     "deliveries-of-a-dead-node-stay": Mutant(
-        "12", StoreService._poll_deliveries, "redelivery.return_overdue(shard)", "pass", FAULTS,
+        "12", StoreService._poll_deliveries, "if store.deliveries and", "if False and", FAULTS,
         Unconfirmed),
     "abandoned-command-begins": Mutant(
         "23", Replica.abandon, "self.shedder.note_gone(connection)", "pass", "none", RetryScenario),
     "leader-is-not-told-of-a-timeout": Mutant(
-        "23", Router.abandon, "self.relay.level.active", "0", "none", RetryScenario),
+        "23", abandoning.abandon, "leaders.peers.carries(peer, number)", "False", "none",
+        RetryScenario),
     "overload-is-not-refused": Mutant(
         "23", Replica._watch_load, "if shedder.detector.is_overloaded:", "if False:", "none", Peak),
     "snapshot-lacks-the-deliveries": Mutant(

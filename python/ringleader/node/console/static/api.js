@@ -5,7 +5,7 @@ const LOST = { error: "The node that served this page does not answer.", isLost:
 let password = null;
 let user = "default";
 
-const encode = (text) => encodeURIComponent(text.toWellFormed?.() ?? text);
+export const encode = (text) => encodeURIComponent(text.toWellFormed?.() ?? text);
 
 /** The JSON of a view.  `isLost` is set if the node itself does not answer. */
 export async function ask(view, query = {}, headers = {}) {

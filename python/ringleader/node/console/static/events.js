@@ -14,6 +14,7 @@ const KINDS = {
   split: ["plain", "split"],
   database: ["plain", "database"],
   down: ["bad", "node"],
+  paused: ["warn", "node"],
   stopped: ["warn", "node"],
   removed: ["warn", "node"],
 };

@@ -8,6 +8,7 @@ export const count = known((value) => Math.round(value).toLocaleString("en"));
 export const compact = known((value) => value.toLocaleString("en", { notation: "compact" }));
 export const ms = known((value) => (value < 1000 ? `${short(value)} ms` : `${short(value / 1000)} s`));
 export const plural = (value, word) => `${count(value)} ${word}${value === 1 ? "" : "s"}`;
+export const capital = (words) => words.charAt(0).toUpperCase() + words.slice(1);
 export const sentence = (words) => (/[.…]$/.test(words) ? words : `${words}.`);
 
 export const bytes = known((value) => {
@@ -28,3 +29,9 @@ export const percent = known((part) => `${part < 0.0995 ? (100 * part).toFixed(1
 export const clock = (atS, hasSeconds = true) =>
   new Date(atS * 1000).toLocaleTimeString("en-GB", { timeStyle: hasSeconds ? "medium" : "short" });
 export const hostPort = (host, port) => `${host.includes(":") ? `[${host}]` : host}:${port}`;
+
+/** The failures that a group survives. */
+export function losses({ nodes, zones, dcs }) {
+  const kinds = [[nodes, "node"], [zones > dcs ? zones : 0, "zone"], [dcs, "datacenter"]].filter(([most]) => most > 0);
+  return kinds.map((kind) => plural(...kind)).join(" or ") || "no node";
+}

@@ -1,11 +1,17 @@
 // The view "Where is my key?".
 
-import { askProtected } from "./api.js";
+import { askProtected, encode } from "./api.js";
 import { byId, h, show } from "./dom.js";
-import { bytes, duration, ms, plural } from "./format.js";
-import { note, replicas, tile, userText } from "./parts.js";
+import { bytes, clock, duration, ms, plural } from "./format.js";
+import { empty, note, prose, replicas, tile, userText } from "./parts.js";
 
+/** A node reads 32 KiB of headers, and the key is in one of them. */
+const ENCODED_MAX = 24000;
 let asked = 0;
+/** The nodes and leaders at the time of the result that is shown, if there is one. */
+let shown = null;
+
+const situation = (now) => now?.nodes.map((node) => [node.name, node.alive, node.leads]).join();
 
 function content(key, found) {
   if (found.trouble) return note("bad", [userText(key), ` cannot be read now: ${found.trouble}`]);
@@ -25,11 +31,33 @@ export function listDatabases({ databases }) {
   show(byId("key-db"), numbers.map((value) => h("option", { value, "data-key": value }, value)));
 }
 
-export async function findKey(now) {
-  const [key, number] = [byId("key-name").value, ++asked];
+/** Show no result, also none that is under way. */
+export function forgetKey(...instead) {
+  [asked, shown] = [asked + 1, null];
+  show(byId("key-result"), instead);
+}
+
+export function findKey(now) {
+  const key = byId("key-name").value;
+  if (!key) return forgetKey(empty("Enter a key."));
+  if (encode(key).length > ENCODED_MAX) {
+    return forgetKey(note("bad", prose("This key is too long for the console. Use `redis-cli`.")));
+  }
+  forgetKey(empty("Searching…"));
+  return lookUp(key, now);
+}
+
+/** Ask again once a node or a leader has changed. */
+export function refreshKey(now) {
+  if (shown && shown !== situation(now)) findKey(now);
+}
+
+async function lookUp(key, now) {
+  const number = asked;
   const found = await askProtected("key", { key, db: byId("key-db").value });
   if (number !== asked) return;
   if (found.access || found.error) return show(byId("key-result"), found.error && note("bad", found.error));
+  shown = situation(now);
   const nodes = now?.nodes ?? [];
   const dc = nodes.find((node) => node.name === found.leader)?.dc;
   show(byId("key-result"), h("div.stack",
@@ -38,5 +66,6 @@ export async function findKey(now) {
       tile(found.database ? "Database" : "Shard", found.database || found.shard, "", replicas(found.replicas, found.leader, nodes)),
       tile("Leader", found.leader ?? "none", "", dc && `in ${dc}`, found.leader ? "" : "bad"),
       tile("Time", ms(found.took_ms), "", `one linearizable read${now ? ` from ${now.node}` : ""}`)),
-    content(key, found)));
+    content(key, found),
+    h("p.soft", `As of ${clock(found.at_s)}.`)));
 }

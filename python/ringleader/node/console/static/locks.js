@@ -2,11 +2,10 @@
 
 import { askProtected } from "./api.js";
 import { byId, h, show } from "./dom.js";
-import { count, duration, plural } from "./format.js";
+import { clock, count, duration, plural } from "./format.js";
 import { badge, card, empty, note, table, userText } from "./parts.js";
 
 const STATES = { holds: ["good", "holds"], waits: ["plain", "waits"], delays: ["warn", "lock-delay"] };
-let part = "";
 
 function doubts({ doubts: items, doubt_count: all }) {
   return all > 0 && card(`${plural(all, "session")} in jeopardy`,
@@ -37,24 +36,19 @@ function queues(locks) {
 }
 
 export async function showLocks() {
-  const wanted = part;
+  const part = byId("locks-part").value;
   const seen = await askProtected("locks", { part });
-  if (wanted !== part) return;
+  if (part !== byId("locks-part").value || seen.isLost) return; // the banner says since when
   show(byId("doubts"), seen.locks && doubts(seen));
   if (!seen.locks) return show(byId("locks-result"), seen.error && empty(seen.error));
   const remarks = [
     seen.count > seen.locks.length && `${seen.locks.length} of ${plural(seen.count, "lock")} are listed.`,
     seen.hidden > 0 && `ACLs hide ${plural(seen.hidden, "lock")}.`,
     seen.knows_doubts && !seen.doubt_count && "No session is in jeopardy.",
-    `As of ${new Date(seen.at_ms).toLocaleTimeString()}.`,
+    `As of ${clock(seen.at_ms / 1000)}.`,
   ].filter(Boolean);
   show(byId("locks-result"), h("div.stack",
     !seen.knows_doubts && note("warn", "The leader is changing: sessions in jeopardy are not known."),
     seen.locks.length > 0 ? queues(seen.locks) : empty(part ? "No such lock is held." : "No lock is held."),
     h("p.soft", remarks.join(" "))));
-}
-
-export function searchLocks() {
-  part = byId("locks-part").value;
-  return showLocks();
 }

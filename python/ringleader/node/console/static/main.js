@@ -4,8 +4,8 @@ import { ask, askProtected, unlock } from "./api.js";
 import { byId, show } from "./dom.js";
 import { showEvents } from "./events.js";
 import { clock } from "./format.js";
-import { findKey, listDatabases } from "./key.js";
-import { searchLocks, showLocks } from "./locks.js";
+import { findKey, forgetKey, listDatabases, refreshKey } from "./key.js";
+import { showLocks } from "./locks.js";
 import { makePlan, showMoves } from "./moves.js";
 import { showNow } from "./now.js";
 import { showSilence, showVerdict } from "./verdict.js";
@@ -42,6 +42,7 @@ function draw() {
   if (view === "now") showNow(now, past);
   if (view === "events") showEvents(now, past);
   if (view === "key") listDatabases(now);
+  if (view === "key" && isOpen()) refreshKey(now);
   if (view === "moves") showMoves(now);
 }
 
@@ -90,8 +91,9 @@ function onSubmit(id, act) {
 }
 
 onSubmit("key-form", () => findKey(now));
+byId("key-form").addEventListener("input", () => forgetKey());
 onSubmit("plan-form", makePlan);
-onSubmit("locks-form", searchLocks);
+onSubmit("locks-form", showLocks);
 onSubmit("gate-form", async () => {
   const given = byId("password").value;
   byId("password").value = "";
@@ -113,6 +115,8 @@ document.addEventListener("access", (event) => {
 });
 addEventListener("hashchange", () => {
   followAddress();
+  scrollTo(0, 0);
+  document.querySelector("nav [aria-current]").focus(); // a link in the former view is gone
   updateProtected();
 });
 

@@ -2,7 +2,7 @@
 
 import { ask } from "./api.js";
 import { byId, h, show } from "./dom.js";
-import { bytes, count, duration, plural, sentence } from "./format.js";
+import { bytes, count, duration, losses, plural, sentence } from "./format.js";
 import { badge, bar, card, empty, note, prose, table, tile } from "./parts.js";
 
 const ROUTE = [
@@ -11,7 +11,7 @@ const ROUTE = [
   ["To", (it) => it.target || "–"],
 ];
 let asked = 0;
-/** The nodes that a plan on the page was made for. */
+/** The nodes that a plan on the page was made for, and which of them were up. */
 let members = "";
 
 function job(it) {
@@ -46,7 +46,7 @@ export function showMoves({ changes, has_map: hasMap, nodes }) {
   show(byId("dcs"), dcs.map((value) => h("option", { value })));
   byId("plan-dc").placeholder = dcs.at(-1);
   byId("planner").hidden = !hasMap;
-  const names = nodes.map((node) => node.name).join();
+  const names = nodes.map((node) => [node.name, node.alive]).join();
   if (members && members !== names) {
     show(byId("plan-summary"));
     show(byId("plan-result"));
@@ -74,8 +74,7 @@ function planned(plan) {
       tile("Moves", count(plan.count), "", given.length > 4 ? `from ${given.length} nodes` : given.join(", ")),
       tile("Data", bytes(plan.bytes), "", `at up to ${bytes(plan.rate)}/s from each node`),
       tile("New leaders", count(plan.leads), "", "shards that change their leader"),
-      tile("Survives the loss of", plural(after.nodes, "node"), `or ${plural(after.dcs, "datacenter")}`,
-        `now: ${plural(before.nodes, "node")} or ${plural(before.dcs, "datacenter")}`)),
+      tile("Survives the loss of", losses(after), "", `now: ${losses(before)}`)),
     plan.notes.length > 0 && h("ul.note.plain", plan.notes.map((words) => h("li", prose(sentence(words))))),
     plan.count > 0 && table("Planned moves", [...ROUTE, [">Size", (it) => bytes(it.bytes)]],
       [{ items: plan.moves }], (it) => `${it.group} ${it.source} ${it.target}`),

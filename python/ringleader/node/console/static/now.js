@@ -3,7 +3,7 @@
 import { chart } from "./chart.js";
 import { byId, h, show } from "./dom.js";
 import { newestEvents } from "./events.js";
-import { bytes, compact, count, ms, percent, plural } from "./format.js";
+import { bytes, clock, compact, count, losses, ms, percent, plural } from "./format.js";
 import { addressCard, nodeCard, resourceCard, roundTripCard } from "./nodes.js";
 import { objectCards } from "./objects.js";
 import { badge, card, memoryTone, replicas, table, tile, usage } from "./parts.js";
@@ -30,21 +30,33 @@ function most(nodes, key) {
   return values.length > 0 ? Math.max(...values) : null;
 }
 
-function tiles({ nodes, shards, databases, locks, consensus, is_store: isStore }) {
+/** Shards that do not answer are missing from the totals, and those without a leader may be behind. */
+function contentsTile({ shards, databases, is_store: isStore }) {
   const total = (key) => databases.reduce((sum, it) => sum + (it[key] ?? 0), shards[key]);
+  const label = isStore ? "Keys" : "Objects";
+  const missing = [[shards.uncounted, "shard"], [databases.filter((it) => it.keys == null).length, "database"]]
+    .filter(([many]) => many > 0).map((it) => plural(...it)).join(" and ");
+  if (missing) return tile(label, count(total("keys")), "or more", `without ${missing} that cannot be reached`, "warn");
+  const isLed = !shards.leaderless && databases.every((it) => it.leader);
+  if (!isLed) return tile(label, count(total("keys")), "", "may be outdated without a leader", "warn");
+  return tile(label, count(total("keys")), "", isStore && `${bytes(total("bytes"))} before replication`);
+}
+
+function tiles(now) {
+  const { nodes, shards, locks, consensus, outlook, is_store: isStore } = now;
   const up = nodes.filter((node) => node.alive).length;
   const dcs = new Set(nodes.map((node) => node.dc)).size;
-  const led = shards.count - shards.leaderless;
+  const algorithm = consensus === "raft" ? "using Raft" : "using Multi-Paxos";
+  const only = shards.count === 1 && shards.shown[0].leader;
   return h("dl.row.tiles",
     tile("Nodes", count(up), `of ${count(nodes.length)} up`, nodes[0].dc && `in ${plural(dcs, "datacenter")}`,
-      up < nodes.length ? "bad" : ""),
-    tile("Shards", count(led), `of ${count(shards.count)}`,
-      `with a leader, ${shards.short ? `${count(shards.short)} degraded` : consensus === "raft" ? "by Raft" : "by Multi-Paxos"}`,
+      up === nodes.length ? "" : outlook.stopped ? "bad" : "warn"),
+    tile("Shards", count(shards.count - shards.leaderless), `of ${count(shards.count)}`,
+      `${only ? `led by ${only}` : "with a leader"}, ${shards.short ? `${count(shards.short)} degraded` : algorithm}`,
       shards.leaderless ? "bad" : shards.short ? "warn" : ""),
-    tile(isStore ? "Keys" : "Objects", count(total("keys")), "",
-      isStore && `${bytes(total("bytes"))} before replication`),
+    contentsTile(now),
     isStore && memoryTile(nodes),
-    locks && tile("Lock service", count(locks.sessions), locks.sessions === 1 ? "session" : "sessions",
+    locks && tile("Lock service", count(locks.leader ? locks.sessions : null), locks.sessions === 1 ? "session" : "sessions",
       locks.leader ? `led by ${locks.leader}` : "no leader",
       !locks.leader ? "bad" : Object.keys(locks.troubles).length > 0 ? "warn" : ""));
 }
@@ -64,6 +76,12 @@ function charts(now, past) {
     roundTripCard(now));
 }
 
+function gapRemark(past) {
+  const last = past?.samples.findLast((it) => it.rate == null);
+  return last && h("p.soft", `Up to ${clock(last.at_s)}, a node's figures are missing at times. `,
+    "The chart of requests has a gap there, and the other charts show only the other nodes.");
+}
+
 function shardTable({ shards, nodes, is_store: isStore }) {
   return table("Shards", [
     ["Shard", (it) => it.id],
@@ -73,7 +91,7 @@ function shardTable({ shards, nodes, is_store: isStore }) {
     [isStore ? ">Keys" : ">Objects", (it) => count(it.keys)],
     isStore && [">Size", (it) => bytes(it.bytes)],
     [">Term", (it) => count(it.term)],
-    [">Lag", (it) => count(Math.max(0, ...Object.values(it.lag)))],
+    [">Lag", (it) => count(it.leader ? Math.max(0, ...Object.values(it.lag)) : null)],
   ].filter(Boolean), [{ items: shards.shown }], (it) => it.id);
 }
 
@@ -87,11 +105,6 @@ function policyText(policy) {
   return leaders.length > 0 ? `${places}; leader in ${leaders.join(", else ")}` : places;
 }
 
-function losses({ survives: { nodes, zones, dcs } }) {
-  const kinds = [[nodes, "node"], [zones > dcs ? zones : 0, "zone"], [dcs, "datacenter"]].filter(([most]) => most > 0);
-  return kinds.map((kind) => plural(...kind)).join(" or ") || "no node";
-}
-
 function databaseTable({ databases, nodes }) {
   return table("Databases", [
     ["Database", (it) => it.number],
@@ -100,7 +113,7 @@ function databaseTable({ databases, nodes }) {
     ["Replicas (★ leads)", (it) => replicas(it.replicas, it.leader, nodes, it.faults)],
     [">Keys", (it) => count(it.keys)],
     ["Size", (it) => usage(`Size of database ${it.number}`, it.bytes, it.memory_bytes)],
-    ["Survives the loss of", losses],
+    ["Survives the loss of", (it) => losses(it.survives)],
   ], [{ items: databases }], (it) => it.number);
 }
 
@@ -108,7 +121,7 @@ export function showNow(now, past) {
   const { shown, count: all } = now.shards;
   const remark = shown.length < all && `${shown.length} of ${count(all)}, those in trouble first`;
   const hasDatabases = now.databases.length > 0;
-  show(byId("view-now"), tiles(now), charts(now, past), now.objects && objectCards(now),
+  show(byId("view-now"), tiles(now), charts(now, past), gapRemark(past), now.objects && objectCards(now),
     nodeCard(now), resourceCard(now), newestEvents(now, past),
     hasDatabases && card("Databases", "", databaseTable(now)),
     card("Shards", [hasDatabases && "of database 0", policyText(now.policy), remark].filter(Boolean).join(" · "),

@@ -215,12 +215,10 @@ class Admission:
         size = self.unanswered_bytes + self.backlog_bytes
         return size + self._buffered_bytes + self._queued_bytes
 
-    def is_exempt(self, is_queued: bool) -> bool:
-        """Return whether the only parsed command of a connection with none in flight needs no
-        admission, because it is no part of a pipeline and logs little."""
-        if self._buffered_bytes or self.state is not OPEN:
-            return False
-        return is_queued or self._outstanding_bytes() <= CLIENT_LONG_BYTES
+    def is_exempt(self) -> bool:
+        """Return whether a command that is only queued needs no admission, if it is the last parsed
+        one of a connection with none in flight. It is then no part of a pipeline."""
+        return not self._buffered_bytes and self.state is OPEN
 
     def may_write(self, shards: Shards, size: int) -> bool:
         """Return whether a write may begin. If not, the connection is WAITING."""

@@ -1,0 +1,84 @@
+"""What the status and the console say is stopped, safe and to be done."""
+
+import io
+
+import pytest
+from rich.console import Console
+from support.statuses import merge_statuses
+
+from ringleader.cli.cluster.status import show
+from ringleader.limits import CELL_GROUP
+from ringleader.runtime.base.scheduler import finish
+from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.monitor import outlook, verdict
+from ringleader.runtime.monitor.causes import DOWN, LATE
+from ringleader.runtime.monitor.state import NodeState, ReplicaStates
+
+THREE = {0: "abc", CELL_GROUP: "abc"}
+APART = {0: "abc", 1: "cde", CELL_GROUP: "abe"}
+
+
+def assess(groups, down, why=DOWN, is_store=True, **others):
+    """The first node of a group that is up leads it, if that has a majority."""
+    names = sorted(set().union(*groups.values()))
+    leads = {name: [] for name in names}
+    for number, placed in groups.items():
+        up = [name for name in placed if name not in down]
+        if 2 * len(up) > len(placed):
+            leads[up[0]].append(number)
+    states = {name: NodeState(replicas=ReplicaStates({}, leads[name])) for name in names}
+    states |= dict.fromkeys(down, why) | others
+    words = {name: "no answer" if name in down else "ready" for name in names}
+    words |= {name: "waiting" for name, it in others.items() if it.waiting}
+    health = finish(verdict.assess(groups, states))
+    return finish(outlook.assess(health, states, words, is_store=is_store))
+
+
+@pytest.mark.parametrize(
+    ("groups", "down", "stopped", "risk", "start"),
+    [
+        (THREE, "c", "", "the service", "c: start the node"),
+        (THREE, "bc", "no reads, writes or locks are served", "", "b, c: start one of these"),
+        (THREE, "abc", "no node answers, so nothing is served from here", "", "start 2 of these"),
+        ({0: "abcde"}, "e", "", "", "e: start the node"),
+        ({0: "ab"}, "b", "no reads or writes are served", "", "b: start the node"),
+        (APART, "d", "", "shard 1", "d: start the node"),
+        (APART, "cd", "no reads or writes of shard 1 are served", "shard 0", "c, d: start one"),
+        (APART, "ae", "no locks are served", "shard 0, 1", "a, e: start one"),
+        (APART, "abd", "no reads or writes of shard 0 and no locks are served", "shard 1", "a, b:"),
+        (APART, "bcd", "no reads or writes are served", "the lock service", "start 2 of these"),
+    ],
+)
+def test_nodes_that_are_down(groups, down, stopped, risk, start):
+    found = assess(groups, down)
+    assert found["stopped"] == stopped
+    assert found["risk"].removeprefix("one more failure can stop ") == risk
+    assert start in found["steps"][0]
+    assert bool(found["safe"]) == ("cluster recover" in found["steps"][0]) == bool(stopped)
+
+
+def test_nothing_is_claimed_that_the_answers_do_not_prove():
+    silent = assess({0: "abc"}, "bc", LATE, is_store=False)
+    assert silent["stopped"] == "no queries or commands are served by the nodes that answer"
+    assert not assess(THREE, "bc", a=NodeState(waiting="its disk is new"))["safe"]
+
+
+def test_refused_writes_are_an_outage():
+    full = NodeState(memory_full=True, memory_bytes_max=1)
+    assert assess(THREE, "", c=full)["stopped"] == "writes that add data are refused"
+
+
+def test_the_status_has_no_figures_of_a_shard_that_does_not_answer():
+    nodes = [{"name": name, "host": name} for name in "ab"]
+    config = parse_config({"name": "t", "shards": 2, "replicas": 1, "nodes": nodes})
+    (own,) = config.layout.of("a")
+    shard = {"id": own.number, "role": "leader", "leader": "a", "term": 3, "commit": 9, "keys": 7}
+    status = {"ready": True, "shards": [shard], "replica_states": ReplicaStates({}, [own.number])}
+    seen, out = merge_statuses(config, {"a": status, "b": DOWN}), io.StringIO()
+    show(Console(file=out, color_system=None, width=120), seen)
+    lost = seen["shards"][1 - own.number]
+    assert [lost[key] for key in ("term", "commit", "applied", "keys")] == [None] * 4
+    lines = [line.strip() for line in out.getvalue().splitlines()]
+    assert lines[1] == f"no reads or writes of shard {lost['id']} are served"
+    assert lines[2].startswith("no acknowledged write is lost")
+    assert any(line.endswith("b (down)") for line in lines)
