@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
+import signal
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -121,21 +123,26 @@ def test_a_slow_reader_keeps_its_elements(tmp_path):
         assert cluster.call("eu-1", "LLEN", "q") == 0
 
 
-@pytest.mark.parametrize(("consensus", "is_in_place"), [("raft", False), ("paxos", True)])
-def test_a_copy_decides_no_election(tmp_path, consensus, is_in_place):
+@pytest.mark.parametrize(
+    ("consensus", "how"), [("raft", "replaced"), ("paxos", "emptied"), ("raft", "overwritten")]
+)
+def test_a_copy_decides_no_election(tmp_path, consensus, how):
     with Cluster(tmp_path / "c", settings=ONE_SHARD | {"consensus": consensus}) as cluster:
         cluster.start()
-        cluster.stop("eu-3")
-        shutil.copytree(directory := cluster.nodes["eu-3"].directory, tmp_path / "copy")
-        cluster.start("eu-3")
+        directory, pid = cluster.nodes["eu-3"].directory, cluster.nodes["eu-3"].process.pid
+        os.kill(pid, signal.SIGSTOP)  # the node does not restart between the copy and the write
+        shutil.copytree(directory, tmp_path / "copy")
+        os.kill(pid, signal.SIGCONT)
         cluster.kill("eu-2")
         wait_until(lambda: cluster.call("eu-1", "SET", "late", 1) == b"OK", "two nodes write")
+        (copied,) = os.listdir(tmp_path / "copy" / "mark")
+        wait_until(lambda: not (directory / "mark" / copied).exists(), "the mark is renamed")
         cluster.kill("eu-1", "eu-3")
-        if is_in_place:
-            for each in directory.iterdir():
-                each.rename(tmp_path / f"discarded-{each.name}")
-        else:
+        if how == "replaced":
             directory.rename(tmp_path / "discarded")
+        elif how == "emptied":
+            for each in [*directory.rglob("*")]:
+                each.is_dir() or each.unlink()
         shutil.copytree(tmp_path / "copy", directory, dirs_exist_ok=True)
         cluster.launch("eu-2", "eu-3")
         wait_until(
