@@ -24,6 +24,7 @@ from ringleader.runtime.backup.file import DATABASE_GROUPS
 from ringleader.runtime.backup.policies import LockPolicy, Policies
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import identity
+from ringleader.runtime.membership.map import restored
 from ringleader.runtime.membership.map.cluster_map import DatabasePolicy
 
 #: One shard, databases 1 and 2, and a lock service. Database N has one key, with "value of N".
@@ -92,7 +93,25 @@ def test_a_node_gets_only_what_the_policies_allow_also_from_a_copy(tmp_path: Pat
     with writing(tmp_path / "plain") as writer:
         options = {"with_locks": True, "older": None, "allow_empty": False, "databases": [0]}
         writer.finish(salvage([tmp_path / it for it in NAMES], writer, quiet, **options), quiet)  # type: ignore[arg-type]
-    assert Backup(tmp_path / "plain").manifest.version == 1
+    assert Backup(tmp_path / "plain").manifest.omitted == (DATABASE_GROUPS + 2,)
+
+
+@pytest.mark.ci
+def test_a_confined_database_that_was_left_out_is_restored_empty_and_confined(tmp_path):
+    config, file = cluster_file(tmp_path), tmp_path / "from-us"
+    restore(DATABASES, config, "us-1")
+    words = ("--from-dir", tmp_path / "us-1", "--accept-loss", "--db", 0, "--no-locks")
+    assert "database 2: keys left out, replicas eu=2" in run("backup", file, *words)
+    (new := tmp_path / "new").mkdir()
+    config, token = cluster_file(new), int(time.time())
+    for name in NAMES:
+        run("restore", file, "--config", config, "--node", name, "--token", token)
+        assert stored(new / name) == [0]
+        placed = restored.read(new / name)
+        assert placed.policy.cell_replicas == {"eu": 1}
+        (database,) = (it for it in placed.groups if it.database)
+        assert database.database.number == 2
+        assert {it.node for it in database.replicas} == {"eu-1", "eu-2"}
 
 
 @pytest.mark.ci
