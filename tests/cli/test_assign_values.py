@@ -119,6 +119,8 @@ def test_whole_floats_beside_other_keys_stay_as_written_or_are_refused(
     for keys in ((text, "1.0"), ("1.0", text)):
         data = "".join(f"{key}\n" for key in keys).encode()
         told = refused(*ASSIGN, "-", "--key-type=text", input=data)
+        if block_bytes > len(data):  # the advice never names an option that fails
+            assert "--key-type text" not in refused(*ASSIGN, "-", input=data)
         assert f"{text!r} is none; --key-type bytes" in told
         assert placed(run, "- --key-type bytes", data)[0] == expected(*keys)
     rows, _ = placed(run, "- --key-type text", b"0\n-7\n\n10\n1.0\n")
