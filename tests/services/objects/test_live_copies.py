@@ -32,6 +32,7 @@ from ringleader import kernels
 from ringleader.errors import StateError
 from ringleader.services.objects import copies, fields, jobs, kept, keys, pages
 from ringleader.services.objects.codec import Saving
+from ringleader.services.objects.containers import Table
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.models import Model
@@ -336,8 +337,11 @@ def test_each_container_behaves_as_in_plain_python(seed: int, tiny: None) -> Non
 
         if (kind := random.random()) < 0.1:
             change(after := copy.deepcopy(plain))
-            after.groups = plain.groups  # a query may change a defaultdict
-            assert stored.is_refused(change) == (text(after) != text(plain))
+            before = copy.deepcopy(plain)
+            for each in before, after:  # a lookup in a defaultdict is no change
+                each.groups = defaultdict(list, {n: it for n, it in each.groups.items() if it})
+            is_change = text(after) != text(before)
+            assert stored.is_refused(change) == is_change
         elif kind < 0.15:
             with pytest.raises(StateError, match=r"State\.name is None"):
                 stored.do(lambda it, change=change: (change(it), setattr(it, "name", None)))
@@ -439,6 +443,8 @@ def test_an_exception_undoes_all_unless_asked_and_alone_makes_no_object(
         (lambda it: it.counts.update({0: -1}), True),
         (lambda it: it.inner.line.append(Job(1)), True),
         (lambda it: [job.notes.append("x") for job in it.jobs.values()] or it.seen.add(-1), True),
+        (lambda it: it.groups[-7].append(1), True),
+        (lambda it: it.groups[0].append(1), True),
         (lambda it: setattr(it, "name", it.name), False),
         (lambda it: setattr(it, "jobs", copy.deepcopy(it.jobs)), False),
         (lambda it: (it.numbers.append(1), it.numbers.pop()), False),
@@ -454,6 +460,62 @@ def test_a_query_that_changes_a_field_is_refused(step: Any, is_change: bool, cou
     before = text(stored.loaded())
     assert [stored.is_refused(step) for _ in range(2)] == [is_change] * 2
     assert stored.do(text, "look") == str(before)
+
+
+@dataclass
+class Account:
+    logins: int = 0
+    hits: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
+    history: Table[int, list[int]] = field(default_factory=Table)
+
+
+@dataclass
+class Site:
+    own: Account = field(default_factory=Account)
+    accounts: Table[int, Account] = field(default_factory=Table)
+    views: defaultdict[int, defaultdict[int, int]] = field(
+        default_factory=lambda: defaultdict(lambda: defaultdict(int))
+    )
+
+    @command
+    def run(self) -> None:
+        STEPS[-1](self)
+
+    @query
+    def look(self) -> str:
+        return str(STEPS[-1](self))
+
+
+@pytest.mark.parametrize("count", [1, 300])
+@pytest.mark.parametrize(
+    ("step", "is_change"),
+    [
+        ("it.own.logins += 1", True),
+        ("it.own.hits['new'] += 1", True),
+        ("it.own.history[0].append(1)", True),
+        ("it.own.history = Table()", True),
+        ("it.accounts[0].logins += 1", True),
+        ("it.accounts[0].hits['0'] += 1", True),
+        ("it.accounts[0].history[-1] = []", True),
+        ("it.views[0][-1] += 1", True),
+        ("it.views[-1][-1] += 1", True),
+        ("del it.views[0]", True),
+        ("it.own.hits['new'], it.own.history[0], it.own.logins", False),
+        ("it.accounts[0].hits['new'], it.accounts[0].history[0]", False),
+        ("it.views[0][-1], it.views[-1][-1]", False),
+    ],
+)
+def test_a_query_changes_nothing_in_or_beside_a_defaultdict_or_a_table(step, is_change, count):
+    def fill(site):
+        site.accounts[0] = Account()
+        for n in range(count):
+            site.views[n][n] = site.views[0][n] = 1
+            for each in site.own, site.accounts[0]:
+                each.hits[str(n)], each.history[n] = 1, [n]
+
+    (stored := Stored(Model(Site, ""))).do(fill)
+    refused = [stored.is_refused(lambda it: exec(step, globals(), {"it": it})) for _ in range(2)]
+    assert refused == [is_change] * 2
 
 
 def test_a_reference_that_outlives_its_command_changes_nothing() -> None:

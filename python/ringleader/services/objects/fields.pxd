@@ -10,6 +10,7 @@ cdef class Fields:
     cdef readonly object rows
     cdef readonly bint saves
     cdef public bint compares
+    cdef public bint is_lazy
     cdef readonly object problem
     cdef public object savepoints
     cdef readonly Py_ssize_t opened
