@@ -3,13 +3,16 @@
 import asyncio
 import contextlib
 import socket
+import sys
+import time
 
 import pytest
 
+from ringleader.limits import CLIENT_QUEUE_SECONDS
 from ringleader.runtime.net.acceptor import Acceptor
 
 
-async def accepted_in_turns(wanted_counts):
+async def accepted_in_turns(wanted_counts, is_refusing=False, late_count=0):
     """Return how many of 100 waiting connections each turn accepts, if it wants so many."""
     counts = []
 
@@ -18,12 +21,17 @@ async def accepted_in_turns(wanted_counts):
         sock.close()
 
     acceptor = Acceptor(
-        take, lambda: counts[-1] < wanted_counts[len(counts) - 1], lambda sock: False
+        take,
+        lambda: counts[-1] < wanted_counts[len(counts) - 1],
+        lambda sock, has_room: False,
+        lambda: is_refusing,
     )
     await acceptor.listen("127.0.0.1", 0, 128)
     with contextlib.closing(acceptor), contextlib.ExitStack() as stack:
         (listener,) = acceptor.sockets
-        for _ in range(100):
+        for number in range(100):
+            if number == late_count > 0:
+                time.sleep(5 * CLIENT_QUEUE_SECONDS)
             stack.enter_context(socket.create_connection(listener.getsockname()))
         for _ in wanted_counts:
             counts.append(0)
@@ -38,3 +46,13 @@ async def accepted_in_turns(wanted_counts):
 )
 def test_the_connections_of_each_turn(wanted, accepted):
     assert asyncio.run(accepted_in_turns(wanted)) == accepted
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows how long a client has waited")
+@pytest.mark.parametrize(("is_refusing", "accepted"), [(False, [2]), (True, [100])])
+def test_a_port_that_refuses_works_off_all_that_have_waited(is_refusing, accepted):
+    assert asyncio.run(accepted_in_turns([2], is_refusing, late_count=99)) == accepted
+
+
+def test_a_port_that_refuses_stops_at_a_connection_that_has_not_waited():
+    assert asyncio.run(accepted_in_turns([2], is_refusing=True)) == [3]

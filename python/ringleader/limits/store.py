@@ -18,6 +18,8 @@ CLIENTS_OVER_LIMIT_CHECK_SECONDS: Final = 0.05
 CLIENTS_CHECKED_PER_TURN: Final = 2**8
 #: Clients that have left, and whose connections are closed in one turn. A port accepts as many.
 CLIENTS_CLOSED_PER_TURN: Final = 2**6
+#: Connections that an overloaded port refuses in one turn. More would leave no time for the others.
+CLIENTS_REFUSED_PER_TURN: Final = 2**9
 #: Arguments of one command, including its name. The same as in Redis.
 CLIENT_ARGUMENTS_MAX: Final = 2**20
 CLIENT_BULK_BYTES_MAX: Final = 2**25

@@ -139,12 +139,14 @@ def test_a_sender_that_half_closes_after_a_wait_gets_a_reply_to_each_command(
     assert (transport.closing, server.state.dropped_commands) == (True, 19_999)
 
 
-def test_an_overloaded_gate_lets_the_port_accept_although_newcomers_are_late() -> None:
+def test_the_port_accepts_little_while_many_wait_at_an_overloaded_gate() -> None:
     server, _ = connected(router := FakeRouter())
-    server.waiting.has_room = lambda: False
-    gate = server.state.gates[True]
-    assert not server._wants_more()
+    gate = server.state.gates[0, True]
+    gate._queue.update(dict.fromkeys(range(limits.CLIENTS_CLOSED_PER_TURN)))
+    assert server._wants_more()
     gate.overloaded_s = router.clock.now_s()
+    assert not server._wants_more()
+    gate._queue.popitem()
     assert server._wants_more()
 
 

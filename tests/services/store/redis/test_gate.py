@@ -388,26 +388,23 @@ def served_next(node: Node, waiting: list[Talk], count: int) -> list[Talk]:
     return served
 
 
-def test_a_growing_queue_keeps_its_order_while_its_clients_stay() -> None:
-    """That is how a bulk load begins."""
+def test_a_growing_queue_keeps_its_order() -> None:
     node, waiting = with_a_growing_queue()
+    waiting.pop(1).session.give_up()
     served = served_next(node, waiting, 8)
     assert served == waiting[: len(served)]
 
 
-@pytest.mark.parametrize("departure", ["give_up", "lose_socket"])
-def test_once_a_client_leaves_it_mostly_serves_the_newest_and_still_the_oldest(departure) -> None:
-    node, waiting = with_a_growing_queue()
-    getattr(waiting.pop(1).session, departure)()
-    assert served_next(node, waiting, 8) == [waiting[0], *waiting[-7:]]
-
-
-def test_a_client_that_leaves_does_not_end_the_replies_of_those_that_wait() -> None:
-    node, waiting = with_a_growing_queue()
-    waiting.pop(0).session.give_up()
-    for talk in waiting:
-        talk.read()
-    for _ in range(7):
-        node.step(0.25)
-    assert any(it.is_at_gate for it in waiting)
-    assert all(it.read() for it in waiting)
+@pytest.mark.parametrize(
+    ("moves", "departure", "is_overloaded"),
+    [(True, "give_up", True), (True, "end", False), (False, "give_up", False)],
+    ids=["a slow queue", "a sender that closes at once", "a shard that stands still"],
+)
+def test_a_client_that_gives_up_shows_an_overload(moves, departure, is_overloaded) -> None:
+    node = Node()
+    talks = [node.client(pipeline("peak")) for _ in range(20)]
+    for _ in range(3):
+        node.step(0.25, commits=moves)
+    assert (talks[-1].is_at_gate, node.is_overloaded) == (True, False)
+    getattr(talks[-1].session, departure)()
+    assert node.is_overloaded == is_overloaded

@@ -858,14 +858,18 @@ def test_only_while_clients_give_up_is_a_connection_refused_that_has_waited(
     async def main() -> None:
         async with serving(FakeRouter()) as server:
             server.state.is_overloaded, address = True, ("127.0.0.1", server.port)
-            with socket.create_connection(address) as late:
+            server.waiting.has_room = lambda: False  # so that a turn takes one connection
+            first = socket.create_connection(address)
+            first.sendall(encoded("INCR", "first"))
+            with socket.create_connection(address) as sender:
+                sender.sendall(encoded("INCR", "sent"))
+            with first, socket.create_connection(address) as late:
                 late.sendall(encoded("INCR", "late"))
-                with socket.create_connection(address) as sender:
-                    sender.sendall(encoded("INCR", "sent"))
                 time.sleep(CLIENT_QUEUE_SECONDS + 0.05)  # the server's loop stands still
                 for _ in range(departures):
                     server.state.accept_queue.note_departure()
                 reply = await asyncio.to_thread(late.recv, 1000)
+                assert await asyncio.to_thread(first.recv, 1000) == b":1\r\n"
             is_refused = departures == OVERLOAD_DEPARTURES
             assert reply == (REFUSAL if is_refused else b":1\r\n")
             server.state.accept_queue = AcceptQueue(time.monotonic)

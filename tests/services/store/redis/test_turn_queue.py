@@ -56,13 +56,10 @@ def test_a_batch_job_keeps_nobody_out() -> None:
         Client(node.queue, 100_000, is_endless=True)
     node.run(50, 0, 0)
     assert node.run(500, 6, 100) == 3000
-    assert node.queue.overloaded_s < 0
 
 
 def test_more_new_clients_than_it_can_serve_wait_to_be_accepted() -> None:
     node = Node()
     assert 2000 <= node.run(200, 25, 100) < 2100
-    assert node.queue.overloaded_s == node.now_s
-    ended_s = node.now_s
     node.run(10, 0, 0)
-    assert (node.run(100, 5, 100), node.queue.overloaded_s) == (500, ended_s)
+    assert node.run(100, 5, 100) == 500

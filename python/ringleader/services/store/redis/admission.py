@@ -328,7 +328,7 @@ class Admission:
             self.unanswered_bytes -= chunks.popleft()[1]
 
     def note_departure(self) -> None:
-        """Note that the client has closed its connection before it had all its replies."""
+        """Note that the client has given up."""
         if self._gate is not None:
             self._gate.note_departure()
 
