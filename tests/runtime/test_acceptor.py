@@ -23,6 +23,7 @@ async def accepted_in_turns(wanted_counts, is_refusing=False, late_count=0):
     acceptor = Acceptor(
         take,
         lambda: counts[-1] < wanted_counts[len(counts) - 1],
+        lambda: False,
         lambda sock, has_room: False,
         lambda: is_refusing,
     )

@@ -18,6 +18,9 @@ CLIENTS_OVER_LIMIT_CHECK_SECONDS: Final = 0.05
 CLIENTS_CHECKED_PER_TURN: Final = 2**8
 #: Clients that have left, and whose connections are closed in one turn. A port accepts as many.
 CLIENTS_CLOSED_PER_TURN: Final = 2**6
+#: A port accepts nobody while this part of its limit of clients are senders that have closed, and
+#: whose commands have yet to end.
+CLIENTS_ENDED_PART: Final = 0.125
 #: Connections that an overloaded port refuses in one turn. More would leave no time for the others.
 CLIENTS_REFUSED_PER_TURN: Final = 2**9
 #: Arguments of one command, including its name. The same as in Redis.
@@ -126,6 +129,8 @@ REDELIVERY_MS: Final = 10_000
 CONFIRM_AFTER_S: Final = 0.5
 CONFIRM_DOUBT_S: Final = 6.0
 CONFIRM_PERIOD_S: Final = 0.1
+#: The period while memory is nearly full. A recorded job counts twice until it is confirmed.
+CONFIRM_NEARLY_FULL_PERIOD_S: Final = 0.02
 #: A move gets this much more than the first of those times.
 CONFIRM_MOVE_EXTRA_S: Final = 2.5
 #: A reset within this time of a pop counts as the acknowledgement of its reply.
@@ -202,7 +207,8 @@ CLIENT_TLS_SECONDS: Final = 10
 TLS_TURN_SECONDS: Final = 0.02
 #: If only a part of a client's TLS hello has arrived, the node tries again after this time.
 TLS_HELLO_RETRY_SECONDS: Final = 0.01
-#: If accepting a connection fails (no file descriptors left), the node tries again after this time.
+#: If accepting a connection fails (no file descriptors left) or must wait, the node tries again
+#: after this time.
 ACCEPT_RETRY_SECONDS: Final = 0.1
 #: A stopping node goes on with its received commands for at most this time. It then drops those
 #: that have not begun, and waits at most CLIENT_DRAIN_REPLY_SECONDS for the replies to the others.

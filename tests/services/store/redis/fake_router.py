@@ -155,7 +155,7 @@ class FakeRouter:
         self.port = 0
         self.scheduler = Scheduler()
         self.clock = SimpleNamespace(now_s=time.monotonic, wall_ms=lambda: self.now_ms)
-        self.timeout_s, self.is_reserved = 5.0, False
+        self.timeout_s, self.is_reserved, self.nearly_full = 5.0, False, set()
         self.leader_calls = FakeLeaderCalls(self)
         self.shard_count = shard_count
         self.shard_of_slot = tuple(shard_table(shard_count))

@@ -87,3 +87,13 @@ def test_the_nodes_are_watched_until_the_last_delivery_is_settled():
     assert not redelivery.databases  # as after the request for a split
     redelivery.poll()
     assert watch.poll.called
+
+
+@pytest.mark.parametrize(("nearly_full", "due_s"), [({1}, 0.1), ({0}, 0.02)])
+def test_deliveries_are_settled_sooner_while_they_take_the_room_of_workers(nearly_full, due_s):
+    router = Mock(clock=Mock(now_s=lambda: 0), nearly_full=nearly_full)
+    redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), Mock())
+    client = Mock(receipts=None, database=0, blocker=None)
+    redelivery.wrap(client, 1, [b"LPOP", b"queue"], 0, CallbackWaiter(ignore))[-1].resolve(b"job")
+    next(router.scheduler.add.call_args.args[0])
+    assert router.clock.add.call_args.args[0] == due_s

@@ -881,6 +881,25 @@ def test_only_while_clients_give_up_is_a_connection_refused_that_has_waited(
     run(main())
 
 
+def test_senders_that_close_at_once_wait_to_be_accepted_and_lose_nothing() -> None:
+    async def main() -> None:
+        router = FakeRouter(deferred=True, shard_count=1)
+        router.on_dirty = lambda: None
+        async with serving(router, clients_max=16) as server:
+            for _ in range(40):
+                with socket.create_connection(("127.0.0.1", server.port)) as sender:
+                    sender.sendall(encoded("INCR", "sent"))
+                await asyncio.sleep(0.005)
+            assert 3 <= len(server.connections) < 16
+            server.state.clients_max = 100  # for those that are accepted together
+            await until(lambda: (router.commit(), router.begun_count == 40)[1])
+            router.commit()
+            await until(lambda: not server.connections)
+            assert (server.state.rejected_connections, server.state.ended) == (0, set())
+
+    asyncio.run(main())
+
+
 def test_a_client_that_leaves_a_gate_has_given_up_despite_its_single_replies() -> None:
     async def main() -> None:
         router = FakeRouter(deferred=True, shard_count=1)
