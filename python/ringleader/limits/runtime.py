@@ -137,6 +137,8 @@ OVERLOAD_INTERVAL_S: Final = 1.0
 OVERLOAD_RATIO: Final = 1.1
 #: An overloaded node refuses connections once so many clients have given up within an interval.
 OVERLOAD_DEPARTURES: Final = 16
+#: It does so only while a request takes so many times as long as the quickest refusal.
+OVERLOAD_REFUSAL_GAIN: Final = 8
 #: A shard's progress restarts the timeout of its commands once this part of it has passed. So a
 #: shard that keeps up costs no notices (`routing/busy_notices.py`).
 TIMEOUT_RESTART_PART: Final = 0.2

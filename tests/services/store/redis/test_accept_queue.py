@@ -1,4 +1,8 @@
-"""The port is overloaded only if connections keep waiting to be accepted."""
+"""The port is overloaded if connections keep waiting, and refuses them if that saves time."""
+
+import itertools
+import time
+from unittest.mock import Mock
 
 import pytest
 
@@ -21,3 +25,23 @@ def test_the_waits_of_connections_that_come_four_times_a_second(
         now_s += 0.25
         assert not queue.drops(wait_s, has_room=True, has_tls=False, is_overloaded=False)
     assert (queue.overloaded_s > 0, queue.is_refusing) == (is_overloaded, False)
+
+
+@pytest.mark.parametrize(
+    ("answers_per_s", "has_large_writes", "is_refusing"),
+    [(2000, False, True), (20_000, False, False), (20_000, True, True)],
+)
+def test_nobody_is_refused_while_requests_cost_little_more_than_that(
+    monkeypatch, answers_per_s, has_large_writes, is_refusing
+):
+    now_s = 0.0
+    queue = AcceptQueue(lambda: now_s)
+    queue.note_answers(0, has_large_writes)
+    with monkeypatch.context() as patch:
+        patch.setattr(departure, "times", lambda sock: departure.Times(True, 0.3, 0.0))
+        patch.setattr(time, "perf_counter", itertools.count(0, 30e-6).__next__)
+        for _ in range(2):
+            assert queue.drops(Mock(), has_room=False, has_tls=False, is_overloaded=True)
+    now_s = 0.5
+    queue.note_answers(answers_per_s // 2, has_large_writes)
+    assert queue.is_refusing == is_refusing

@@ -12,7 +12,7 @@ cdef class _Total:
 cdef class CommandStats:
     cdef public object clock_s
     cdef public object slow
-    cdef public long long bytes_in, bytes_out
+    cdef public long long bytes_in, bytes_out, sends_count
     cdef object _wall_s
     cdef object _slow_count
     cdef dict _totals

@@ -54,8 +54,8 @@ class CommandStats:
         self.clock_s = clock_s
         self.slow: deque[list[Reply]] = deque(maxlen=SLOWLOG_ENTRIES)
         self._slow_count = 0
-        #: The bytes that clients have sent and received.
-        self.bytes_in = self.bytes_out = 0
+        #: The bytes that clients have sent and received, and how often replies were sent.
+        self.bytes_in = self.bytes_out = self.sends_count = 0
         self._totals = {name.upper(): _Total() for name in names}
         self._totals |= {name.lower(): total for name, total in self._totals.items()}
 
