@@ -329,6 +329,15 @@ def test_the_chart_has_the_best_peer_and_the_known_libraries() -> None:
     assert [it.name for it in chart.shown(row)] == ["ringleader", "numba", "uhashring with xxhash"]
 
 
+def test_the_results_of_a_row_are_from_the_round_of_its_ratio() -> None:
+    case = paired("Look up", ringleader=[2, 4, 3], numba=[3, 5, 12], NumPy=[40, 30, 20])
+    run = joined([results({"lookup/array[1000]": {"paired": case}})])
+    (row,) = (it for it in blocks.rows_of(run, contents.HOT_PATHS) if it.title == "Look up")
+    assert row.ratio(row.best_peer).median == 1.5
+    assert [row.result(it) for it in (row.ours, *row.others)] == [2, 3, 40]
+    assert cells.amount(row, row.best_peer).startswith("3.00 ns")
+
+
 def test_the_page_names_every_loss_once() -> None:
     cases = {
         "cluster/load[set-32]": load("SET", ringleader=[7, 7], Valkey=[14, 14], etcd=[1, 1]),

@@ -1,6 +1,6 @@
 """Write docs/performance.md, bench/RESULTS.md, its plot, and the README's figures and chart.
 
-The run is all that was measured at the newest commit in build/bench/, unless files are named.
+The run is all that was measured at the commit of the newest results, unless files are named.
 Nothing is written if that commit had changes. `make page` measures, and then runs this.
 """
 

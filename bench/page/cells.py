@@ -19,12 +19,13 @@ UNDECIDED = {"tie": f"within {MARGIN - 1:.0%}", "noisy": "too noisy to tell"}
 
 
 def amount(row: Comparison, entry: Entry) -> str:
-    """Return a contestant's median, with its unit."""
+    """Return a contestant's result, with its unit."""
+    result = row.result(entry)
     if row.unit in TIMES:
-        return duration(entry.median * TIMES[row.unit]) + f" per {row.per}" * (row.per in PARTS)
+        return duration(result * TIMES[row.unit]) + f" per {row.per}" * (row.per in PARTS)
     if row.unit.startswith(("/", "x ", "% ")):
-        return figure(entry.median) + row.unit
-    return f"{figure(entry.median)} {row.unit}"
+        return figure(result) + row.unit
+    return f"{figure(result)} {row.unit}"
 
 
 def value(row: Comparison, entry: Entry, *, with_wait: bool = True) -> str:

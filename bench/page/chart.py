@@ -17,7 +17,7 @@ COLUMNS = 2
 
 def shown(row: Comparison) -> list[Entry]:
     """Return ours, the best peer, and the best form of each well-known library."""
-    peers = sorted((it for it in row.others if it.kind == "peer"), key=lambda it: it.median)
+    peers = sorted((it for it in row.others if it.kind == "peer"), key=row.result)
     known = [next((it for it in peers if it.name.startswith(lib)), None) for lib in KNOWN_LIBRARIES]
     return [row.ours, *(it for it in peers if it is row.best_peer or it in known)]
 
@@ -40,15 +40,15 @@ def drawn(rows: list[Comparison]) -> bytes:
 
 def _draw_panel(axes: Any, title: str, row: Comparison, bars: int) -> None:
     entries = shown(row)
-    longest = max(entry.median for entry in entries)
+    longest = max(map(row.result, entries))
     for at, entry in enumerate(entries):
         is_ours = entry is row.ours
-        axes.barh(at, entry.median / longest, 0.7, color=OURS if is_ours else OTHERS)
+        axes.barh(at, row.result(entry) / longest, 0.7, color=OURS if is_ours else OTHERS)
         style = {"color": OURS if is_ours else TEXT, "fontsize": 9.5, "va": "center"}
         style["fontweight"] = "bold" if is_ours else "normal"
         name = entry.name.partition(",")[0].partition(" with")[0]
         axes.text(-0.03, at, name, ha="right", **style)
-        axes.text(entry.median / longest + 0.03, at, cells.amount(row, entry), **style)
+        axes.text(row.result(entry) / longest + 0.03, at, cells.amount(row, entry), **style)
     axes.set(xlim=(-0.8, 1.8), ylim=(bars - 0.5, -0.5))
     axes.set_title(title, loc="left", fontsize=10, fontweight="bold", color=TEXT)
     axes.set_axis_off()

@@ -85,12 +85,25 @@ class Comparison:
     absent: dict[str, str]
     per: str = ""
 
-    def ratio(self, other: Entry) -> Ratio:
+    def _ratios(self, other: Entry) -> list[float]:
         """Pair the rounds. If one side lacks a round, pair each round with all of the other's."""
         own, theirs = self.ours.values, other.values
         pairs = zip(own, theirs, strict=True) if len(own) == len(theirs) else product(own, theirs)
-        ratios = [quotient(a, b) if self.unit == RATE else quotient(b, a) for a, b in pairs]
-        ratios.sort()
+        return [quotient(a, b) if self.unit == RATE else quotient(b, a) for a, b in pairs]
+
+    def result(self, entry: Entry) -> float:
+        """Return what a contestant scored in the round that has the median ratio to the best peer.
+
+        So the two results of a row give its ratio. If rounds cannot be paired, it is their median.
+        """
+        peer, count = self.best_peer, len(self.ours.values)
+        if peer is None or not len(peer.values) == len(entry.values) == count:
+            return entry.median
+        ranked = sorted(zip(self._ratios(peer), self.ours.values, entry.values, strict=True))
+        return (ranked[(count - 1) // 2][-1] + ranked[count // 2][-1]) / 2
+
+    def ratio(self, other: Entry) -> Ratio:
+        own, theirs, ratios = self.ours.values, other.values, sorted(self._ratios(other))
         outside = outside_the_interval(len(ratios)) if len(own) == len(theirs) else 0
         least, most = ratios[outside], ratios[-1 - outside]
         return Ratio(median(ratios), least, most, min(len(own), len(theirs)))

@@ -13,9 +13,9 @@ from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 
 from bench.support.cases import progress
-from bench.support.report import RESULTS, ROOT
+from bench.support.report import ROOT
 
-CACHE = RESULTS / "commits"
+CACHE = ROOT / "build" / "bench" / "commits"
 #: The benchmarks come from the working tree, so a build needs none of these folders.
 UNUSED = ("bench", "docs", "examples", "tests")
 

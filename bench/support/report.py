@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 FORMAT = 1
 ROOT = Path(__file__).resolve().parents[2]
-RESULTS = ROOT / "build" / "bench"
+#: The raw results outlast a clone, so that one suite of a run can be measured again alone.
+RESULTS = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "ringleader-bench")
 
 TITLES = {
     "lookup": "The ring's lookup",
