@@ -66,7 +66,8 @@ def healthy_loop(on: HashRing, keys: list[str]) -> Callable[[], Any]:
 
 
 def by_definition(on: HashRing, key: str, down: Any) -> list[str]:
-    order = [on.node(name) for name in on.get_nodes(key, len(on)) if name not in down]
+    every = on.get_nodes(key, Replicas(len(on), spread="node"))
+    order = [on.node(name) for name in every if name not in down]
     return [node.name for node in POLICY.choose(order)]
 
 
