@@ -312,3 +312,16 @@ def test_numbered_buckets_for_one_key(count: int) -> None:
     for value in (2**64, -(2**63) - 1):
         with pytest.raises(errors.KeyRangeError):
             jump.bucket(value)
+
+
+@pytest.mark.parametrize("buckets", [3, 300, 2**27, 2**27 + 2**26, limits.JUMP_BUCKETS_MAX])
+def test_short_batches_are_in_the_order_of_their_buckets(buckets: int) -> None:
+    jump = JumpHash(buckets)
+    for count, n in itertools.product(range(20), (None, 2)):
+        keys = [f"user:{at}" for at in range(count)]
+        found = jump.lookup_replicas(keys, n or 1).tolist()
+        expected = [
+            (str(bucket), [key for key, row in zip(keys, found, strict=True) if bucket in row])
+            for bucket in sorted(set(itertools.chain(*found)))
+        ]
+        assert list(jump.group_keys(keys, n).items()) == expected
