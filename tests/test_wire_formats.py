@@ -24,10 +24,11 @@ from ringleader.runtime.membership import report
 from ringleader.runtime.membership.map import cluster_map
 from ringleader.runtime.membership.planner import requests
 from ringleader.services.locks import connection
+from ringleader.services.store.machine import deliveries
 
 RECORDED = recorded()
 #: These structs are never encoded.
-IN_MEMORY = {connection._Request}
+IN_MEMORY = {connection._Request, deliveries.Delivery}
 #: `msgspec.structs.asdict` turns these structs into JSON, and it ignores `msgspec.field(name=)`.
 ENCODED_BY_ATTRIBUTE = [
     addresses.AddressRecord,

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from ringleader.runtime.net.departure import waited_s
+from ringleader.runtime.net.departure import times
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows that")
 
@@ -26,10 +26,10 @@ def pair():
 def test_a_client_that_closes_after_a_silence_has_waited(pair):
     client, accepted = pair
     time.sleep(0.3)
-    assert waited_s(accepted) == 0
+    assert times(accepted).waited_s == 0
     client.close()
     assert accepted.recv(1) == b""
-    assert waited_s(accepted) > 0.25
+    assert times(accepted).waited_s > 0.25
 
 
 def test_the_acknowledgement_of_a_late_reply_is_not_taken_for_the_close(pair):
@@ -39,4 +39,4 @@ def test_the_acknowledgement_of_a_late_reply_is_not_taken_for_the_close(pair):
     accepted.sendall(b"!")
     assert client.recv(1) == b"!"
     time.sleep(0.1)  # the acknowledgement may be delayed
-    assert waited_s(accepted) < 0.5
+    assert times(accepted).waited_s < 0.5
