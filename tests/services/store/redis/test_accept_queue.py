@@ -45,3 +45,21 @@ def test_nobody_is_refused_while_requests_cost_little_more_than_that(
     now_s = 0.5
     queue.note_answers(answers_per_s // 2, has_large_writes)
     assert queue.is_refusing == is_refusing
+
+
+@pytest.mark.parametrize(
+    ("ending", "waits"),
+    [([0, 1, 2, 3, 4], "yyyyy"), ([None] * 4, "yynn"), ([None, 100, 101, 102], "yynn")],
+    ids=["they are worked off", "they are stuck", "only later ones end"],
+)
+def test_connections_wait_for_senders_only_while_those_end(ending, waits):
+    now_s, said = 0.0, ""
+    queue = AcceptQueue(lambda: now_s)
+    queue.senders.update(range(10))
+    assert not queue.must_wait(clients_max=80)
+    for step, ended in enumerate(ending):
+        queue.senders.update({10, 11} if step == 0 else {99 + step, 200 + step})
+        queue.senders.discard(ended)
+        said += "ny"[queue.must_wait(clients_max=80)]
+        now_s += 0.6
+    assert said == waits

@@ -895,7 +895,7 @@ def test_senders_that_close_at_once_wait_to_be_accepted_and_lose_nothing() -> No
             await until(lambda: (router.commit(), router.begun_count == 40)[1])
             router.commit()
             await until(lambda: not server.connections)
-            assert (server.state.rejected_connections, server.state.ended) == (0, set())
+            assert server.state.rejected_connections == len(server.state.accept_queue.senders) == 0
 
     asyncio.run(main())
 
