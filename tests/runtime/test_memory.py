@@ -75,6 +75,18 @@ def test_workers_can_empty_a_queue_that_was_filled_between_two_polls(
     assert leader.ask("LPUSH", "q", "x") == 1
 
 
+@pytest.mark.parametrize("limits", [(LIMIT, 0), (0, LIMIT)])
+def test_unconfirmed_deliveries_leave_workers_the_room_for_retries(limits: tuple[int, int]) -> None:
+    leader = Leader(*limits)
+    router = leader.group["a"].router
+    leader.ask("SET", "k", "x" * 91_000)
+    leader.replica.machine.deliveries.size += 6000
+    leader.ask("SET", "other", "x")
+    assert (router.nearly_full, router.crowded) == ({0}, set())
+    leader.ask("SET", "other", "x" * 4500)
+    assert router.crowded == {0}
+
+
 def test_a_node_announces_its_state_and_logs_a_busy_queue_once() -> None:
     leader = Leader(LIMIT)
     for size in (91, 88, 91, 101, 91, 88, 10):
