@@ -10,7 +10,7 @@
 #   make page     measure all published figures, as root, and write them into the pages
 #   make build · make lint · make docs · make clean
 #
-#   PYTHON=python3.12   selects another interpreter (3.11 or newer)
+#   PYTHON=python3.15   selects another interpreter (3.14 or newer)
 #   ARGS="-k ring"      passes arguments to pytest, to the demo or to the benchmarks
 #   WORKERS=0           runs the tests in one process instead of several
 #   MINUTES=10          ends a soak after that time; the next one goes on where it stopped
@@ -38,11 +38,6 @@ SEED    ?= $(shell date +%s)
 
 # Many containers set it. Then each process that a test starts compiles all its imports again.
 unexport PYTHONDONTWRITEBYTECODE
-
-# The newest Python here, pyenv's too, has the most peers to compare with (fastring needs 3.13).
-BENCH_PYTHON ?= $(shell for p in python3.13 $(wildcard $(HOME)/.pyenv/versions/3.13*/bin/python3) \
-	python3.12 $(PYTHON); do \
-	$$p -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo $$p && break; done)
 
 # Python that is compiled as it stands: `COMPILED` in kernels.py.
 KERNELS := python/ringleader/kernels.py
@@ -182,7 +177,7 @@ $(VENV)/.bench: $(TOOLS)
 
 $(BENCH_READY): $(SOURCES) $(shell find python -name '*.py') pyproject.toml bench/requirements.txt
 	@echo "Setting up $(BENCH) with all peers and a build of its own. This takes several minutes."
-	@test -x $(BENCH)/bin/python || $(BENCH_PYTHON) -m venv $(BENCH)
+	@test -x $(BENCH)/bin/python || $(PYTHON) -m venv $(BENCH)
 	$(BENCH)/bin/python -m pip install --quiet --upgrade "pip>=25.1"
 	$(BENCH)/bin/python -m pip install --quiet ".[all]" -r bench/requirements.txt
 	@touch $@

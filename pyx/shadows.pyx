@@ -13,22 +13,6 @@ from libc.string cimport memcmp, memcpy
 
 cdef extern from *:
     """
-    /* Up to Python 3.11, each change of a dict gives it a version that no dict has had. */
-    #if PY_VERSION_HEX < 0x030C0000
-    #define rl_dict_version(dict) (((PyDictObject *)(dict))->ma_version_tag)
-    #define rl_has_dict(value, dict) (*_PyObject_GetDictPtr(value) == (dict))
-    #else
-    #define rl_dict_version(dict) 0
-    #define rl_has_dict(value, dict) 0
-    #endif
-
-    /* That collector visits untracked objects too, and runs more often if few are tracked. */
-    #if defined(Py_GIL_DISABLED) && PY_VERSION_HEX < 0x030E0000
-    #define rl_may_untrack 0
-    #else
-    #define rl_may_untrack 1
-    #endif
-
     static inline int rl_has_weak_references(PyObject *value) {
         Py_ssize_t offset = Py_TYPE(value)->tp_weaklistoffset;
         return offset != 0 && *(PyObject **)((char *)value + offset) != NULL;
@@ -46,9 +30,6 @@ cdef extern from *:
         return Py_TYPE(descriptor)->tp_descr_get(descriptor, value, (PyObject *)Py_TYPE(value));
     }
     """
-    uint64_t rl_dict_version(PyObject *dict) noexcept
-    bint rl_has_dict(PyObject *value, PyObject *dict) noexcept
-    bint rl_may_untrack
     bint PyObject_IS_GC(PyObject *value) noexcept
     bint PyObject_GC_IsTracked(PyObject *value) noexcept
     void PyObject_GC_Track(void *value) noexcept
@@ -71,7 +52,6 @@ cdef struct Node:
     PyObject *value
     void *type
     PyObject *layout  # owned, because the mapping that gave it may drop it
-    uint64_t version  # that of a dict when it last had these parts, or else 0
     Py_ssize_t count
     Kind kind
 
@@ -105,7 +85,7 @@ cdef inline void _set_tracked(PyObject *value, bint is_tracked) noexcept:
         if PyObject_IS_GC(value) and PyObject_GC_IsTracked(value) != is_tracked:
             if is_tracked:
                 PyObject_GC_Track(value)
-            elif rl_may_untrack:
+            else:
                 PyObject_GC_UnTrack(value)
 
 
@@ -178,7 +158,6 @@ cdef list _add_node(Buffer *buffer, value, layout):
     node.value, node.layout = <PyObject *>value, <PyObject *>layout
     Py_INCREF(layout)
     node.type = _type(node.value)
-    node.version = rl_dict_version(<PyObject *>value) if type(value) is dict else 0
     node.count, node.kind = len(parts), kind
     for at in range(len(parts)):
         _parts(node)[at] = PyList_GET_ITEM(parts, at)
@@ -314,7 +293,6 @@ cdef int _is_unchanged(Node *node) except -1:
                     return False
                 held += 2
                 count -= 2
-        node.version = node.version and rl_dict_version(value)
     elif node.kind == _LIST:
         with cython.critical_section(<object>value):
             if _size(value) != count:
@@ -342,11 +320,7 @@ cdef inline int _is_intact(char *data, size_t size, Py_ssize_t owners, bint hide
             return False
         if _type(node.value) != node.type:
             return False
-        if not (
-            node.kind == _ONLY_DICT and rl_has_dict(node.value, _parts(node)[0])
-            or node.version != 0 and node.version == rl_dict_version(node.value)
-            or _is_readable_and_unchanged(node)
-        ):
+        if not _is_readable_and_unchanged(node):
             return False
         if hides and node.kind != _ONLY_DICT and PyObject_GC_IsTracked(node.value):
             _set_tracked(node.value, False)  # the assignment of the same part has tracked it

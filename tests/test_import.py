@@ -174,16 +174,6 @@ def test_without_numpy_each_error_names_it() -> None:
     assert ["numpy" in line and "reinstall" not in line for line in said] == [True] * 4
 
 
-@pytest.mark.ci
-def test_an_old_numpy_says_what_to_do() -> None:
-    said = output_of(
-        "sys.stderr.reconfigure(encoding='utf-8')",
-        "import numpy; numpy.__version__ = '1.26.4'",
-        "from ringleader import HashRing",
-    )
-    assert said.endswith('needs numpy ≥ 2, but 1.26.4 is installed: pip install "numpy>=2"')
-
-
 @pytest.mark.parametrize("module", [ringleader, ringleader.placement, ringleader.hashing])
 def test_public_annotations_can_be_evaluated(module: ModuleType) -> None:
     """Validators, and libraries that build objects from settings, evaluate them."""

@@ -251,7 +251,7 @@ def test_python_imports_go_one_way(path: Path) -> None:
         top = module.partition(".")[0]
         if top == "ringleader":
             assert longest_prefix(module, MAY_IMPORT) in allowed, f"{own} imports {module}"
-        elif top not in sys.stdlib_module_names | {"annotationlib"}:  # new in Python 3.14
+        elif top not in sys.stdlib_module_names:
             assert top in outside, f"{own} imports {module}"
 
 

@@ -18,7 +18,7 @@ ROOT = Path(__file__).parent.parent
 @pytest.mark.needs("make")
 @pytest.mark.parametrize(
     ("setting", "advice"),
-    [("CC=no-compiler", "apt-get install gcc"), ("PYTHON=no-python", "apt-get install python3")],
+    [("CC=no-compiler", "apt-get install gcc"), ("PYTHON=no-python", "Python 3.14 or newer")],
 )
 @pytest.mark.parametrize("target", ["demo", "test"])
 def test_make_says_in_one_line_what_to_install(target, setting, advice, tmp_path):

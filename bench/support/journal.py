@@ -119,12 +119,12 @@ class Journal:
         return handled
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_setup(self) -> Generator[None, None, None]:
+    def pytest_runtest_setup(self) -> Generator[None]:
         with cut_off(self.deadline_s):
             return (yield)
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_call(self) -> Generator[None, None, None]:
+    def pytest_runtest_call(self) -> Generator[None]:
         with cut_off(self.deadline_s):
             return (yield)
 

@@ -9,7 +9,6 @@ import importlib
 import re
 import sqlite3
 import subprocess
-import sys
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
@@ -26,13 +25,11 @@ class Library:
         use: how the suites use it, for the table of contestants in bench/RESULTS.md.
         module: what has to be importable; "" if the library is not from PyPI.
         distribution: its name on PyPI, if that differs from its name in `LIBRARIES`.
-        python_min: the oldest Python on which it runs.
     """
 
     use: str
     module: str = ""
     distribution: str = ""
-    python_min: tuple[int, int] = (3, 11)
 
 
 #: A contestant's name contains the names of its libraries, and the page adds their versions.
@@ -58,7 +55,6 @@ LIBRARIES = {
     "fastring": Library(
         "It has 160 points for each node, and answers lists with `get_node_batch`.",
         "fastring",
-        python_min=(3, 13),
     ),
     "google-crc32c": Library("It checks the blocks that NumPy's columns receive.", "google_crc32c"),
     "hashring": Library("It has 120 points for each node.", "hashring"),
@@ -133,8 +129,6 @@ def missing(*names: str) -> str | None:
         try:
             importlib.import_module(library.module)
         except ImportError as error:
-            if sys.version_info < library.python_min:
-                return f"{name} needs Python >= {'.'.join(map(str, library.python_min))}"
             if isinstance(error, ModuleNotFoundError) and error.name == library.module:
                 return f"{name} is not installed"
             return f"{name} cannot be imported: {error}"

@@ -101,7 +101,7 @@ if TYPE_CHECKING:
 else:
 
     class cached_property:
-        """That of `functools`, without the lock that Python 3.11 shares among all instances."""
+        """That of `functools`, which is slow to import. All threads get the same value."""
 
         def __init__(self, func: Callable[[Any], Any]) -> None:
             self.func, self.__doc__ = func, func.__doc__

@@ -153,7 +153,7 @@ def not_installed(command: str, imports_of=imports_of) -> set[str]:
         modules |= new
         ahead += [name for name in new if name.partition(".")[0] == "ringleader"]
     packages = {name.partition(".")[0] for name in modules}
-    stdlib = sys.stdlib_module_names | {"annotationlib"}  # new in Python 3.14
+    stdlib = sys.stdlib_module_names
     return packages - stdlib - {"ringleader"} - installed_or_skip(extra)
 
 

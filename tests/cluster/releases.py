@@ -16,8 +16,6 @@ LAST = "57033d4d"
 
 def unpack(archive: bytes, folder: Path) -> None:
     with tarfile.open(fileobj=io.BytesIO(archive)) as opened:
-        # Debian 12 has Python 3.11.2, which knows no filters.
-        opened.extraction_filter = getattr(tarfile, "data_filter", None)
         opened.extractall(folder)
 
 

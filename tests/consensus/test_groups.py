@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import sys
 from collections.abc import Callable, Iterable
 from itertools import pairwise
 from typing import Any
@@ -1301,4 +1300,4 @@ def test_bytes_of_an_idle_group() -> None:
     finally:
         tracemalloc.stop()
     # The same objects take 2,605 bytes on CPython 3.14, and 2,697 without the GIL.
-    assert bytes_each <= (2_600 if sys.version_info < (3, 14) else 2_750)
+    assert bytes_each <= 2_750

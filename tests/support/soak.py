@@ -148,7 +148,7 @@ class Recorder:
         return [*filter(None, map(_fault, _results_in(_lines_of(self._path)).values()))]
 
     @pytest.hookimpl(wrapper=True, trylast=True)
-    def pytest_sessionfinish(self, session: pytest.Session) -> Generator[None, None, None]:
+    def pytest_sessionfinish(self, session: pytest.Session) -> Generator[None]:
         if session.exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
             is_sound = self._path.exists() and not self._faults()
             session.exitstatus = pytest.ExitCode.OK if is_sound else pytest.ExitCode.TESTS_FAILED

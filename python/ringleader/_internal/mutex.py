@@ -1,13 +1,11 @@
 """Locks that an interrupted `with` statement does not leave held.
 
-From Python 3.14 on, a signal's handler may run after a lock's `__enter__` has returned, and before
-the body is protected (CPython's issue 148874). After Ctrl-C, all other threads would then wait for
-ever. So each lock that a user's main thread takes by `with` passes through `interrupt_safe`.
+A signal's handler may run after a lock's `__enter__` has returned, and before the body is protected
+(CPython's issue 148874). After Ctrl-C, all other threads would then wait for ever.
+So each lock that a user's main thread takes by `with` passes through `interrupt_safe`.
 """
 
 from __future__ import annotations
-
-import sys
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
@@ -41,5 +39,5 @@ class _SafeLock:
 
 
 def interrupt_safe(lock: _Lock) -> _Lock:
-    """Return an object that stands for a `Lock` or an `RLock`, or on older Pythons that itself."""
-    return _SafeLock(lock) if sys.version_info >= (3, 14) else lock  # type: ignore[return-value, unused-ignore]
+    """Return an object that stands for a `Lock` or an `RLock`."""
+    return _SafeLock(lock)  # type: ignore[return-value]

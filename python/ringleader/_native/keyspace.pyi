@@ -1,7 +1,7 @@
-from collections.abc import Iterator, Mapping
+from collections.abc import Buffer, Iterator, Mapping
 from typing import Self, TypeVar, final, overload
 
-from typing_extensions import Buffer, disjoint_base
+from typing_extensions import disjoint_base
 
 _V = TypeVar("_V")
 _T = TypeVar("_T")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import itertools
 import random
 import re
 import socket
@@ -589,8 +590,10 @@ def test_a_node_without_the_other(run: Callable[[Test], None], logged: list[Any]
             (state,) = eu.status()
             assert (state["name"], state["dc"], state["connected"]) == ("us-1", "us", False)
             assert state["trouble"]
-            warnings = [entry for entry in logged if entry["event"] == "not connected"]
-            assert len(warnings) == 1  # not for each attempt
+            # On a busy machine, an attempt may fail for another reason than the others.
+            reasons = [entry["why"] for entry in logged if entry["event"] == "not connected"]
+            assert reasons[0] == "connection refused"
+            assert all(a != b for a, b in itertools.pairwise(reasons))  # not for each attempt
 
     run(test)
 

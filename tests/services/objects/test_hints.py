@@ -9,7 +9,6 @@ import pytest
 from ringleader.errors import SchemaError
 from ringleader.services.objects.models import Catalog
 
-LAZY = pytest.mark.skipif(sys.version_info < (3, 14), reason="Python evaluates these at once")
 STRINGS = "from __future__ import annotations"
 SOURCE = """
 import builtins
@@ -67,7 +66,7 @@ def define(monkeypatch):
 @pytest.mark.parametrize(
     ("head", "place", "annotation", "culprit"),
     [
-        pytest.param(head, *case, marks=() if head else LAZY)
+        pytest.param(head, *case)
         for head in (STRINGS, "")
         for case in [
             ("field", "list[str]", "method Shop.list"),
@@ -78,9 +77,9 @@ def define(monkeypatch):
         ]
     ]
     + [
-        pytest.param("", "result", "list[str]", "method Shop.list", marks=LAZY),
-        pytest.param("", "parameter", "bytes", "method Shop.bytes", marks=LAZY),
-        pytest.param("", "parameter", "bytes | None", "method Shop.bytes", marks=LAZY),
+        pytest.param("", "result", "list[str]", "method Shop.list"),
+        pytest.param("", "parameter", "bytes", "method Shop.bytes"),
+        pytest.param("", "parameter", "bytes | None", "method Shop.bytes"),
     ],
 )
 def test_the_error_names_the_culprit_and_a_spelling_that_works(
@@ -98,7 +97,7 @@ def test_strings_in_a_signature_do_not_see_the_methods(define):
     assert not catalog.why_replayed
 
 
-@pytest.mark.parametrize("head", [STRINGS, pytest.param("", marks=LAZY)])
+@pytest.mark.parametrize("head", [STRINGS, ""])
 def test_an_unknown_name_is_not_blamed_on_a_method(define, head):
     with pytest.raises(SchemaError, match=r"'Missing' is not defined.*TYPE_CHECKING"):
         define(head, parameter="Missing", result="builtins.list[str]")
