@@ -8,13 +8,11 @@
 #     COPY counter.py /app/
 #     ENV RINGLEADER_CLASS=counter:Counter
 
-# Any image of Debian or Ubuntu will do, if it has Python 3.11 or newer with the module venv.
-ARG BASE=docker.io/library/python:3.13-slim
+# Any image of Debian or Ubuntu will do, if its python3 is 3.14 or newer, with headers and venv.
+ARG BASE=docker.io/library/python:3.15-slim
 
 FROM ${BASE} AS build
-# Only the distribution's own Python has its headers in a separate package.
-RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev \
-    $([ "$(command -v python3)" != /usr/bin/python3 ] || echo python3-dev)
+RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev
 RUN python3 -m venv /opt/pip && python3 -m venv --without-pip /opt/ringleader
 COPY . /src
 # The tests choose `unoptimized`, which compiles in half the time.
@@ -29,7 +27,7 @@ RUN find /opt/ringleader/lib/*/site-packages/numpy -name tests -prune -exec rm -
 
 FROM ${BASE}
 # The official images of Python come without the bytecode of the standard library.
-RUN python3 -m compileall -q -x '/(tests?|site-packages|lib2to3|idlelib|tkinter|turtledemo)/' \
+RUN python3 -m compileall -q -x '/(tests?|site-packages|idlelib|tkinter|turtledemo)/' \
         "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')" && \
     useradd --uid 10001 --user-group --home-dir /data --no-create-home ringleader && \
     install -d -o 10001 -g 10001 -m 700 /data && mkdir /app

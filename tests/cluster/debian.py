@@ -14,19 +14,20 @@ import re
 import shutil
 import signal
 import subprocess
+import sysconfig
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
 from cluster.machines import need
-from cluster.processes import inside, wait_until
-from support.needs import needs
+from cluster.processes import ROOT, inside, wait_until
+from support.needs import needs, needs_micromamba
 
 SCRIPT = Path(__file__).with_suffix(".sh")
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "ringleader-tests")
-#: The version of Python on the machines.
-PYTHON = (3, 11)
+#: The version of Python that runs the tests, and so the only one that can load their extensions.
+PYTHON = sysconfig.get_python_version()
 PATH = "/opt/stand-ins:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ENVIRONMENT = {"PATH": PATH, "HOME": "/root", "COLUMNS": "80", "LANG": "C.UTF-8"}
 _UNSHARE = "unshare", "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--kill-child"
@@ -59,6 +60,18 @@ def base() -> Path:
             assert done.returncode == 0, done.stderr
             draft.rename(root)
     return root
+
+
+def python() -> Path:
+    """Return a folder with conda-forge's `PYTHON`, for a machine to mount at /opt/python."""
+    with locked(f"python-{PYTHON}") as prefix:
+        if not prefix.exists():
+            needs_micromamba()
+            with tempfile.TemporaryDirectory(dir=CACHE) as folder:
+                draft = Path(folder, "python")
+                subprocess.run([ROOT / ".ci/portable-python", PYTHON, draft], check=True)
+                draft.rename(prefix)
+    return prefix
 
 
 def new_cgroup() -> Path:

@@ -1,7 +1,7 @@
 """The README's steps for Compose work on podman, with the image that deploy/Dockerfile builds.
 
-The build needs Debian's and Python's packages. It runs in the root of `debian`, and is kept in that
-module's cache. So it compiles again only after a change to a compiled source.
+The build needs the packages of Debian, conda-forge and PyPI. It runs in the root of `debian`, and
+is kept in that module's cache. So it compiles again only after a change to a compiled source.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from cluster import debian
 from cluster.machines import install
 from cluster.processes import ROOT, wait_until
 from support.deploy import block
-from support.needs import give_up
+from support.needs import give_up, needs_micromamba
 
 pytestmark = pytest.mark.needs("docker-compose")
 
@@ -46,10 +46,12 @@ DOCKER_HOST=unix:///run/podman/podman.sock exec /opt/docker-compose "${@:2}"
 
 def build_image(home: Path) -> None:
     """Write the image to `image.tar` in this folder."""
+    needs_micromamba()
     with debian.locked(f"builder-{debian.base().name}") as kept:
         (storage := kept / "containers").mkdir(parents=True, exist_ok=True)
         mounts = [f"ro:{ROOT}:/src", f"rw:{storage}:/var/lib/containers", f"rw:{home}:/root"]
         mounts += [f"ro:{it}:{it}" for it in NETWORK_FILES]
+        mounts.append(f"ro:{shutil.which('micromamba')}:/usr/local/bin/micromamba")
         command = [*debian.entering(kept / "disk", mounts), "bash", "-ec", BUILD]
         subprocess.run(command, env=debian.ENVIRONMENT, stdin=subprocess.DEVNULL, check=True)
 

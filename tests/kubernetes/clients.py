@@ -26,7 +26,6 @@ from ringleader import __version__
 def install_libraries(lab: Lab) -> None:
     """Install the clients' libraries for the pod, in the versions that the other tests use."""
     packages = [f"{name}=={version(name)}" for name in ("kazoo", "redis")]
-    packages.append("async-timeout")  # redis-py needs it on the image's Python 3.11.2
     pip = sys.executable, "-m", "pip", "install", "--quiet"
     subprocess.run([*pip, "--target", lab.folder / "libraries", *packages], check=True)
 

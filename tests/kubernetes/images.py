@@ -1,8 +1,9 @@
 """Builds the images of the lab with buildah, as archives that containerd can import.
 
 An image of ringleader comes from deploy/Dockerfile, but gets a wheel in place of the compilation.
-The wheel reuses what `make build` has compiled. These images are kept in the cache of
-`cluster.debian`, so only the first run compiles the last release.
+The wheel reuses what `make build` has compiled, so the image has the tests' version of Python.
+These images are kept in the cache of `cluster.debian`, so only the first run compiles the last
+release.
 """
 
 from __future__ import annotations
@@ -18,7 +19,6 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
 import yaml
 from cluster import debian, releases
 from cluster.processes import ROOT
@@ -44,9 +44,7 @@ ENTRYPOINT ["/busybox", "sleep", "1d"]
 @contextlib.contextmanager
 def _cache() -> Iterator[Path]:
     """Provide the folder in which the images are kept, which no other test uses meanwhile."""
-    if sys.version_info[:2] != debian.PYTHON:
-        pytest.skip("The images have Python 3.11, so run this test with that version.")
-    with debian.locked("kubernetes") as cache:
+    with debian.locked(f"kubernetes-{debian.PYTHON}") as cache:
         cache.mkdir(exist_ok=True)
         (cache / "storage.conf").write_text(_STORAGE.format(cache=cache), "utf-8")
         yield cache
@@ -72,7 +70,7 @@ def _build(cache: Path, context: Path, name: str, archive: Path, *options: str) 
 def _without_compilation(dockerfile: str) -> str:
     """Return a Dockerfile that installs the wheels of its context instead of its sources."""
     for pattern, replacement in (
-        (r"RUN apt-get .*\\\n.*\n", ""),
+        (r"RUN apt-get (.*\\\n)*.*\n", ""),
         (r'"/src\[node\]"', '--no-index --find-links /src "ringleader[node]"'),
     ):
         dockerfile, count = re.subn(pattern, replacement, dockerfile)
@@ -81,13 +79,13 @@ def _without_compilation(dockerfile: str) -> str:
 
 
 def _build_ringleader(cache: Path, sources: Path, version: str, archive: Path) -> None:
-    _with_buildah(cache, ROOT / ".ci/image-base")
+    _with_buildah(cache, ROOT / ".ci/image-base", debian.PYTHON)
     with tempfile.TemporaryDirectory() as context:
         pip = sys.executable, "-m", "pip", "wheel", "--quiet", "--no-build-isolation"
         subprocess.run([*pip, "--wheel-dir", context, f"{sources}[node]"], check=True)
         dockerfile = _without_compilation((sources / "deploy/Dockerfile").read_text("utf-8"))
         Path(context, "Dockerfile").write_text(dockerfile, "utf-8")
-        base = "--build-arg", "BASE=localhost/ringleader-base"
+        base = "--build-arg", f"BASE=localhost/ringleader-base:{debian.PYTHON}"
         _build(cache, Path(context), f"{NAME}:{version}", archive, *base)
 
 
