@@ -1,10 +1,11 @@
 """The machines of the operator's guides, each in the network namespace of its datacenter.
 
 A machine is a Debian with systemd and sshd, and without a compiler (`debian`). The guides' address
-10.0.D.N becomes 10.D.1.N, which `Wan` routes to datacenter D.
+10.0.D.N becomes 10.D.1.N, which `Wan` routes to datacenter D. Their Python becomes the version that
+runs the tests, which each machine has beside Debian's own.
 
 The real pip installs a wheel that refers to this clone and to the dependencies of the tests. With
-RINGLEADER_WHEELS=FOLDER, it installs those that the guide's command has built there for Debian 12.
+RINGLEADER_WHEELS=FOLDER, it installs those that the guide's command has built there.
 """
 
 from __future__ import annotations
@@ -13,13 +14,11 @@ import compileall
 import os
 import re
 import subprocess
-import sys
 import sysconfig
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-import pytest
 from cluster import debian
 from cluster.machines import CODE, install
 from cluster.processes import inside
@@ -36,8 +35,12 @@ UNIT = "/etc/systemd/system/ringleader@.service"
 FOUNDING_ID = r"\([0-9a-f]{8}\)"
 WHEELS = os.environ.get("RINGLEADER_WHEELS")
 
-#: The machines have no connection to the packages of Debian and Python.
-STAND_INS = {"apt-get": "", "pip": '[ "$1" = wheel ]; cp -r /opt/wheels "${@: -1}"'}
+#: The guides' command for Python. The machines can neither fetch nor compile wheels.
+PYTHON = "python3.15"
+STAND_IN = """
+[ "${*:1:3}" = "-m pip wheel" ] || exec /opt/python/bin/python3 "$@"
+cp -r /opt/wheels "${@: -1}"
+"""
 
 
 def routed(text: str) -> str:
@@ -71,7 +74,7 @@ class Operator(ExitStack):
         super().__init__()
         self.folder, self.machines = folder, dict[str, Machine]()
         fences = {
-            page: [it for it in tokens(f"docs/howto/{page}.md") if it.type == "fence"]
+            Path(page).name: [it for it in tokens(f"docs/{page}.md") if it.type == "fence"]
             for page in pages
         }
         self._blocks = [block for blocks in fences.values() for block in blocks]
@@ -80,31 +83,35 @@ class Operator(ExitStack):
             for page, blocks in fences.items()
         }
         self._mounts = [f"ro:{folder / 'stand-ins'}:/opt/stand-ins"]
-        install(folder / "stand-ins", STAND_INS)
+        self._mounts.append(f"ro:{debian.python()}:/opt/python")
+        install(folder / "stand-ins", {PYTHON: STAND_IN})
         if WHEELS:
             self._mounts.append(f"ro:{Path(WHEELS).absolute()}:/opt/wheels")
-        elif sys.version_info[:2] == debian.PYTHON:
+        else:
             paths = {"clone.pth": "/opt/clone\n/opt/dependencies\n"}
             write_wheel(folder / "wheels", __version__, paths)
             self._mounts.append(f"ro:{folder / 'wheels'}:/opt/wheels")
             compileall.compile_dir(CODE, quiet=1)  # the machines cannot write bytecode there
             dependencies = sysconfig.get_path("purelib")
             self._mounts += [f"ro:{CODE}:/opt/clone", f"ro:{dependencies}:/opt/dependencies"]
-        else:
-            pytest.skip("The machines have Python 3.11: use that, or set RINGLEADER_WHEELS.")
         self.wan = self.enter_context(Wan(DCS))
 
-    def new_machine(self, name: str, shown_host: str) -> Machine:
-        """Add a machine, and install the software on it. The first must be the reader's own."""
+    def empty_machine(self, name: str, shown_host: str) -> Machine:
+        """Add a machine without ringleader."""
         folder = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=self.folder))
         machine = self.machines[name] = Machine(folder, self.wan, shown_host, self._mounts)
         self.callback(machine.cut_power)
         machine.boot()
+        return machine
+
+    def new_machine(self, name: str, shown_host: str) -> Machine:
+        """Add a machine, and install the software on it. The first must be the reader's own."""
+        machine = self.empty_machine(name, shown_host)
         if name == "own":
             self.follow("pip wheel")
         else:
             self.copy("wheels", "own", name)
-        self.follow("python3 -m venv", name)
+        self.follow("-m venv /opt/ringleader", name)
         return machine
 
     def block(self, words: str) -> str:

@@ -56,7 +56,7 @@ PAGES_NOT_RUN = {
     "docs/reference/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
     "deploy/README.md": "it needs containers: test_compose.py and kubernetes/test_guide.py run it",
     "docs/reference/environment.md": "it needs more nodes: test_environment.py has these commands",
-    "docs/upgrade.md": "it needs systemd and two releases: test_upgrade.py has these steps",
+    "docs/upgrade.md": "it needs systemd and two releases: test_operations.py runs it",
 }
 #: Long runs are cut short.
 SHORTER = {

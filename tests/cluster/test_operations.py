@@ -1,4 +1,4 @@
-"""The guides to deploying, backing up, changing and repairing work, as does examples/week.sh.
+"""The guides to deployment, backups, changes, repairs and upgrades work, as does examples/week.sh.
 
 cluster/datacenters.py says how to run the guides from wheels.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import ssl
 import subprocess
 import sys
@@ -18,8 +19,8 @@ from itertools import combinations
 from pathlib import Path
 
 import pytest
-from cluster import debian, wan
-from cluster.datacenters import OUTSIDE, UNIT, Operator, routed
+from cluster import debian, releases, wan
+from cluster.datacenters import OUTSIDE, PYTHON, UNIT, Operator, routed
 from cluster.machines import RINGLEADER, install, need
 from cluster.processes import ROOT, Connection, inside, socket_in, wait_until
 from support.needs import give_up
@@ -34,6 +35,7 @@ from bench.failover import clients
 pytestmark = pytest.mark.soak
 
 FIRST = {"eu-1": "10.0.1.1", "us-1": "10.0.2.1", "ap-1": "10.0.3.1"}
+MACHINES = {"own": "10.0.4.1", **FIRST}
 DCS = [name[:2] for name in FIRST]
 INIT = "ringleader init orders eu="
 WAIT = "ringleader status --wait 300"
@@ -50,26 +52,38 @@ rclone --config rclone.conf config create vault crypt remote=storage: password=s
 
 
 @pytest.fixture
-def reader(tmp_path: Path) -> Iterator[Operator]:
-    """A reader with machines that have the software, and the round trips of deploy.md."""
+def newcomer(tmp_path: Path) -> Iterator[Operator]:
+    """A reader without machines, and the round trips of deploy.md."""
     debian.base()
     if reason := wan.missing():
         pytest.skip(reason)
-    with Operator(tmp_path, "deploy", "backup", "repair", "change") as it:
+    guides = (f"howto/{it}" for it in ("deploy", "backup", "repair", "change"))
+    with Operator(tmp_path, *guides, "upgrade") as it:
         trips = re.findall(r"(\w+)-(\w+)=(\d+)", it.block(INIT))
         assert {frozenset(pair) for *pair, _ in trips} == {*map(frozenset, combinations(DCS, 2))}
         for one, other, ms in trips:
             it.wan.round_trip(one, other, int(ms))
             if one == "eu":
                 it.wan.round_trip(OUTSIDE, other, int(ms))
-        for name, host in {"own": "10.0.4.1", **FIRST}.items():
-            it.new_machine(name, host)
         yield it
+
+
+@pytest.fixture
+def reader(newcomer: Operator) -> Operator:
+    """A reader with machines that have the software."""
+    for name, host in MACHINES.items():
+        newcomer.new_machine(name, host)
+    return newcomer
 
 
 @pytest.fixture
 def operator(reader: Operator) -> Operator:
     """A reader who has followed deploy.md."""
+    deploy(reader)
+    return reader
+
+
+def deploy(reader: Operator) -> None:
     reader.follow(INIT)
     for name in FIRST:
         hand_out(reader, name)
@@ -81,7 +95,6 @@ def operator(reader: Operator) -> Operator:
     own, example = reader.machines["own"], routed(reader.block("import Redis"))
     client = [*inside(own.namespace), sys.executable, "-c", example]  # this Python has redis-py
     subprocess.run(client, cwd=own.home, pass_fds=[own.namespace], check=True)
-    return reader
 
 
 def hand_out(operator: Operator, name: str) -> None:
@@ -485,6 +498,72 @@ def test_the_guides_to_changing_and_repairing(operator: Operator) -> None:
     elsewhere = r"init orders\n|systemctl restart|replace eu-1|--join|--rebuild|host=10\."
     unused = operator.unused["change"] | operator.unused["repair"]
     assert [it for it in unused if not re.search(elsewhere, it)] == []
+
+
+def build_last_release(own: debian.Debian, sources: Path) -> None:
+    """Write the last release's wheels for Debian's own Python to `old/wheels`, as plain Python."""
+    releases.check_out(releases.LAST, sources)
+    pip, version = (sys.executable, "-m", "pip", "--quiet"), own.run("python3 -V").split()[1]
+    build = "wheel", "--no-deps", "--no-build-isolation", "."
+    subprocess.run(
+        [*pip, *build], cwd=sources, env=os.environ | {"RINGLEADER_PURE": "1"}, check=True
+    )
+    (wheel,) = sources.glob("*.whl")
+    fetch = "download", "--python-version", version, "--only-binary", ":all:", f"{wheel}[node]"
+    subprocess.run([*pip, *fetch, "--dest", own.home / "old/wheels"], check=True)
+
+
+def test_an_upgrade_and_its_rollback_change_the_python_too(newcomer: Operator) -> None:
+    def on(python: str, clone: str, words: str) -> str:
+        """Return a block as it runs with this Python in this clone."""
+        return f"cd {clone}\n{it.block(words).replace(PYTHON, python)}"
+
+    def switch(python: str, clone: str, *names: str) -> None:
+        it.run(f"{python} -m venv --clear /opt/ringleader")
+        it.run(f"/opt/ringleader/bin/pip install --no-index {clone}/wheels/*.whl")
+        it.run("ringleader init orders")
+        for name in names:
+            it.run(on(python, clone, "ringleader-trial").replace("eu-1", name), name)
+            hand_out(it, name)
+            has_its_data(it, name)
+
+    def upgraded() -> list[str]:
+        status = it.run("ringleader status", "us-1")
+        return re.findall(rf"^(\w\w-1) .* {re.escape(ringleader.__version__)}\b", status, re.M)
+
+    it = newcomer
+    for name, host in MACHINES.items():
+        it.empty_machine(name, host)
+    build_last_release(it.machines["own"], it.folder / "released")
+    it.run(f"mkdir new\n{on(PYTHON, 'new', 'pip wheel')}")
+    for name in FIRST:
+        it.copy("old new", "own", name)
+    for name in MACHINES:
+        it.run(on("python3", "old", "-m venv /opt/ringleader"), name)
+    deploy(it)
+    it.follow("before-upgrade.backup", "eu-1")
+
+    pid = shown(it, "eu-1", "MainPID")
+    missing = it.run(on("python3.99", "new", "ringleader-trial"), "eu-1", code=127)
+    assert "python3.99: command not found" in missing
+    too_old = it.run(on("python3", "new", "ringleader-trial"), "eu-1", code=1)
+    assert re.search("requires a different Python|not a supported wheel", too_old)
+    assert shown(it, "eu-1", "MainPID") == pid
+
+    switch(PYTHON, "new", "eu-1")
+    assert upgraded() == ["eu-1"]
+    switch("python3", "old", "eu-1")
+    assert upgraded() == []
+    switch(PYTHON, "new", "eu-1", "us-1")
+    # The last node starts as in a cluster that `init` has not made.
+    it.run(on(PYTHON, "new", "ringleader-trial").replace("eu-1", "ap-1"), "ap-1")
+    files = "python/ringleader/cli/deploy/files"
+    shutil.copytree(ROOT / files, it.machines["ap-1"].home / "new" / files)
+    it.run(on(PYTHON, "new", "install -m 644").replace("eu-1", "ap-1"), "ap-1")
+    assert sorted(upgraded()) == sorted(FIRST)
+    it.follow("--finish", "eu-1")
+    has_its_data(it, "ap-1")
+    assert it.unused["upgrade"] == set()
 
 
 def test_a_week(tmp_path: Path) -> None:

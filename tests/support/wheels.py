@@ -9,11 +9,13 @@ PYPROJECT = Path(__file__).parents[2] / "pyproject.toml"
 
 def write_wheel(folder: Path, version: str, files: dict[str, str]) -> None:
     """Write a wheel with these files, the command `ringleader`, and an empty extra `node`."""
-    script = tomllib.loads(PYPROJECT.read_text("utf-8"))["project"]["scripts"]["ringleader"]
+    project = tomllib.loads(PYPROJECT.read_text("utf-8"))["project"]
+    script = project["scripts"]["ringleader"]
     info = f"ringleader-{version}.dist-info"
     files = files | {
         f"{info}/METADATA": (
             f"Metadata-Version: 2.1\nName: ringleader\nVersion: {version}\nProvides-Extra: node\n"
+            f"Requires-Python: {project['requires-python']}\n"
         ),
         f"{info}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
         f"{info}/entry_points.txt": f"[console_scripts]\nringleader = {script}\n",
