@@ -1,7 +1,7 @@
 """The platforms: how each one's Python is installed, compiled for, and run on this machine.
 
-Programs come from Debian, Pythons from Debian and conda-forge, and libraries from PyPI. Apart from
-Debian's programs, everything is kept in build/platforms/NAME.
+Programs come from Debian, Pythons from conda-forge or Debian's sources, and libraries from PyPI.
+Apart from Debian's programs, everything is kept in build/platforms/NAME.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ HERE = Path(__file__).parent
 DEBIAN_SOURCES = "/etc/apt/sources.list.d/debian.sources"
 #: NumPy's wheel has packed relocations, which the musl of Debian 12 cannot load.
 MUSL_RELEASE = "trixie"
+#: The first Debian that has the sources of Python 3.14.
+PYTHON_RELEASE = "forky"
 ZIG = "ziglang==0.17.0"
 #: What the tests import. Each is installed in the version that .venv has.
 LIBRARIES = ["numpy", "pytest", "hypothesis", "xxhash", "mmh3", "pyarrow", "redis", "kazoo"]
@@ -66,14 +68,19 @@ def install_programs(packages: list[str]) -> None:
     run(*install, "-o", "Acquire::Retries=3", DEBIAN_FRONTEND="noninteractive")
 
 
-def own_apt(folder: Path, *options: str) -> list[str]:
-    """Return an apt-get with lists of its own, which sees nothing as installed."""
+def own_apt(folder: Path, kind: str, release: str) -> list[str]:
+    """Return an apt-get with lists of its own, for the `deb` or `deb-src` of a Debian."""
     for name in ("lists", "archives"):
         (folder / name / "partial").mkdir(parents=True, exist_ok=True)
+    sources = Path(DEBIAN_SOURCES).read_text("utf-8").split("\n\n")[0]
+    sources = re.sub("(?m)^Types: .*", f"Types: {kind}", sources)
+    sources = re.sub("(?m)^Suites: .*", f"Suites: {release}", sources)
+    (folder / "debian.sources").write_text(sources, "utf-8")
     settings = [f"Dir::Cache={folder}", f"Dir::State={folder}", "Dir::State::status=/dev/null"]
-    settings += ["Debug::NoLocking=1", "Acquire::Retries=3", *options]
+    settings += ["Dir::Etc::sourcelist=/dev/null", f"Dir::Etc::sourceparts={folder}"]
+    settings += ["Debug::NoLocking=1", "Acquire::Retries=3"]
     apt = ["apt-get", "--yes", *(f"-o{each}" for each in settings)]
-    subprocess.run([*apt, "update"], capture_output=True)  # other sources may fail
+    run(*apt, "update")
     return apt
 
 
@@ -81,9 +88,10 @@ class Target:
     """A platform. By default, its Python comes from conda-forge and runs natively."""
 
     name: str
-    #: The Python's version, and what conda-forge calls it and the platform.
-    python = "3.11"
-    conda = ("linux-64", "python=3.11")
+    #: The Python's version.
+    python = "3.14"
+    #: What conda-forge calls the platform.
+    conda = "linux-64"
     #: The packages of Debian that it needs.
     programs: tuple[str, ...] = ()
     #: The platform tags of its wheels.
@@ -108,10 +116,11 @@ class Target:
         self.site = self.venv / f"lib/python{self.python}/site-packages"
 
     def install(self) -> None:
-        once(self.folder / "root.made", self.conda, self.install_python)
+        once(self.folder / "root.made", self.python, self.install_python)
         wanted = [f"{name}=={version(name)}" for name in self.libraries]
         wanted += self.implied
-        once(self.folder / "site.made", wanted, lambda: self._install_libraries(wanted))
+        install = partial(self._install_libraries, wanted)
+        once(self.folder / "site.made", (self.python, wanted), install)
         self.prepare()
 
     def _install_libraries(self, wanted: list[str]) -> None:
@@ -126,10 +135,11 @@ class Target:
         if not shutil.which("micromamba"):
             raise RuntimeError("micromamba is missing. It installs Pythons from conda-forge.")
         shutil.rmtree(self.root, ignore_errors=True)
-        system, python = self.conda
+        python = f"python={self.python.rstrip('t')}.*=*_cp{self.python.replace('.', '')}"
         create = ["micromamba", "create", "--yes", "--no-pyc", "--override-channels"]
-        create += ["--channel=conda-forge", f"--platform={system}", f"--prefix={self.root}"]
-        run(*create, python, MAMBA_ROOT_PREFIX=str(HOME / "conda"), CONDA_OVERRIDE_OSX="11.0")
+        create += ["--channel=conda-forge", f"--platform={self.conda}", f"--prefix={self.root}"]
+        systems = {"CONDA_OVERRIDE_OSX": "11.0", "CONDA_OVERRIDE_GLIBC": "2.28"}
+        run(*create, python, MAMBA_ROOT_PREFIX=str(HOME / "conda"), **systems)
 
     def headers(self) -> list[Path]:
         python = next(self.root.glob("**/include/**/Python.h")).parent
@@ -165,16 +175,10 @@ class Target:
         """End whatever keeps running after the platform's Python has ended."""
 
 
-class Python314(Target):
-    name = python = "3.14"
-    conda = ("linux-64", "python=3.14.8=*_cp314")
-
-
 class FreeThreaded(Target):
     name = python = "3.14t"
     #: Its speed is measured.
     level = "-O1"
-    conda = ("linux-64", "python=3.14.7=*_cp314t")
 
 
 class Sanitized(FreeThreaded):
@@ -203,29 +207,20 @@ class Sanitized(FreeThreaded):
 
 
 class Arm(Target):
-    """Debian's Python for aarch64, under QEMU."""
+    """CPython for Linux on aarch64, under QEMU."""
 
     name = "arm"
-    implied = ("async-timeout",)
+    conda = "linux-aarch64"
     programs = ("gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "qemu-user")
     wheels = tuple(tag.replace("x86_64", "aarch64") for tag in Target.wheels)
 
-    def install_python(self) -> None:
-        folder = self.folder / "apt"
-        apt = own_apt(folder, "APT::Architecture=arm64", "APT::Architectures=arm64")
-        wanted = [f"python{self.python}", f"libpython{self.python}-dev", "libstdc++6"]
-        run(*apt, "install", "--download-only", "--no-install-recommends", *wanted)
-        for package in folder.glob("archives/*.deb"):
-            run("dpkg-deb", "--extract", package, self.root)
-        shutil.rmtree(folder)
-
     def toolchain(self) -> Toolchain:
-        cc = ["aarch64-linux-gnu-gcc", "-fPIC", f"-idirafter{self.root}/usr/include"]
+        cc = ["aarch64-linux-gnu-gcc", "-fPIC"]
         return Toolchain(cc, ["aarch64-linux-gnu-ar"], self.headers(), ["-lm"])
 
     def emulator(self) -> list[str]:
         """Return the command of QEMU, as the oldest processor that wheels are for."""
-        return ["qemu-aarch64", "-cpu", "cortex-a53", "-L", str(self.root)]
+        return ["qemu-aarch64", "-cpu", "cortex-a53", "-L", "/usr/aarch64-linux-gnu"]
 
     def launcher(self, interpreter: Path) -> str:
         return f'exec {shlex.join(self.emulator())} -0 "$0" {shlex.quote(str(interpreter))} "$@"'
@@ -236,13 +231,14 @@ class Musl(Target):
     from Debian's sources."""
 
     name = "musl"
-    implied = ("async-timeout",)
     programs = ("musl-tools", "linux-libc-dev", "perl", "make", "bzip2")
     wheels = ("musllinux_1_1_x86_64", "musllinux_1_2_x86_64")
 
     def install_python(self) -> None:
         work, root = self.folder / "sources", self.root
-        names = ["zlib", "libffi", "openssl", f"python{self.python}"]
+        own = platform.freedesktop_os_release()["VERSION_CODENAME"]
+        names = {own: ["zlib", "libffi", "openssl"]}
+        names.setdefault(PYTHON_RELEASE, []).append(f"python{self.python}")
         once(work / "sources.made", names, partial(self._download, work, names))
         (root / "include").mkdir(parents=True, exist_ok=True)
         kernel = [f"/usr/include/{it}" for it in ("linux", "asm-generic", "x86_64-linux-gnu/asm")]
@@ -257,9 +253,8 @@ class Musl(Target):
             " && make install",
             "openssl": f"{configure.replace('./c', './C')} --libdir=lib no-shared no-tests"
             " no-engine no-legacy -O0 && make install_dev",
-            # musl-gcc names the folders of glibc as its own, which Python would then search.
-            "Python": "sed -i 's/^ *self.add_multiarch_paths()$//' setup.py"
-            " && sed -i 's/$CC --print-multiarch/true/' configure"
+            # musl-gcc names the platform of glibc as its own, which `configure` would refuse.
+            "Python": "sed -i 's/$CC --print-multiarch/true/' configure"
             f" && {configure} --with-openssl={shlex.quote(str(root))} --without-ensurepip"
             " --disable-test-modules OPT=-DNDEBUG && make && make install COMPILEALL_OPTS=-h",
         }
@@ -268,14 +263,9 @@ class Musl(Target):
             once(work / f"{name}.made", name, partial(run, "bash", "-c", step, cwd=folder, **env))
         shutil.rmtree(work)
 
-    def _download(self, work: Path, names: list[str]) -> None:
-        (work / "parts").mkdir(exist_ok=True)
-        sources = Path(DEBIAN_SOURCES).read_text("utf-8")
-        sources = sources.replace("Types: deb\n", "Types: deb-src\n")
-        (work / "parts/debian.sources").write_text(sources, "utf-8")
-        apt = own_apt(work, "Dir::Etc::sourcelist=/dev/null", f"Dir::Etc::sourceparts={work}/parts")
-        release = platform.freedesktop_os_release()["VERSION_CODENAME"]
-        run(*apt, "source", "--download-only", *(f"{name}/{release}" for name in names), cwd=work)
+    def _download(self, work: Path, names: dict[str, list[str]]) -> None:
+        for release, wanted in names.items():
+            run(*own_apt(work, "deb-src", release), "source", "--download-only", *wanted, cwd=work)
         for archive in work.glob("*.orig.tar.*"):
             if archive.suffix != ".asc":
                 run("tar", "--extract", "--file", archive, cwd=work)
@@ -290,12 +280,7 @@ class Musl(Target):
     def _install_libc(self) -> None:
         work = self.folder / "libc"
         shutil.rmtree(work, ignore_errors=True)
-        work.mkdir()
-        first = Path(DEBIAN_SOURCES).read_text("utf-8").split("\n\n")[0]
-        sources = re.sub("(?m)^Suites: .*", f"Suites: {MUSL_RELEASE}", first)
-        (work / "debian.sources").write_text(sources, "utf-8")
-        apt = own_apt(work, "Dir::Etc::sourcelist=/dev/null", f"Dir::Etc::sourceparts={work}")
-        run(*apt, "download", "musl", cwd=work)
+        run(*own_apt(work, "deb", MUSL_RELEASE), "download", "musl", cwd=work)
         run("dpkg-deb", "--extract", next(work.glob("musl_*.deb")), work)
 
     def launcher(self, interpreter: Path) -> str:
@@ -307,7 +292,7 @@ class Windows(Target):
     """CPython for Windows on x86-64, under Wine. The compiler is GCC, not Microsoft's."""
 
     name = "windows"
-    conda = ("win-64", "python=3.11.16")
+    conda = "win-64"
     programs = ("wine", "wine64", "gcc-mingw-w64-x86-64-win32")
     wheels = ("win_amd64",)
     libraries = tuple(LIBRARIES)
@@ -324,6 +309,9 @@ class Windows(Target):
         packages = self.root / "Lib/site-packages"
         packages.mkdir(exist_ok=True)
         (packages / "venv.pth").write_text(os.path.relpath(self.site, packages), "utf-8")
+        # Wine 8.0 lacks what these two call. `platform` and `shutil` also work without them.
+        hide = "import sys, _winapi; sys.modules['_wmi'] = None; del _winapi.CopyFile2"
+        (packages / "wine.pth").write_text(hide, "utf-8")
         library = self.root / "bcryptprimitives.dll"
         run(*self.toolchain().cc, "-shared", HERE / "prng.c", "-ladvapi32", "-o", library)
         # Wine's services would otherwise start with the first program, and keep its pipes open.
@@ -357,7 +345,7 @@ class MacOS(Target):
     """CPython for macOS on ARM. Its modules are compiled and linked by Zig, and cannot run here."""
 
     name = "macos"
-    conda = ("osx-arm64", "python=3.11.8")
+    conda = "osx-arm64"
     wheels = ("macosx_11_0_arm64",)
     libraries = ("numpy",)
     runs = False
@@ -383,6 +371,4 @@ class MacOS(Target):
         }
 
 
-TARGETS = {
-    each.name: each() for each in (Arm, Musl, Windows, MacOS, Python314, FreeThreaded, Sanitized)
-}
+TARGETS = {each.name: each() for each in (Arm, Musl, Windows, MacOS, FreeThreaded, Sanitized)}
