@@ -19,7 +19,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - name: Install the Redis with which tests compare the store
         run: sudo apt-get update && sudo apt-get install --yes redis-server redis-tools
       - id: build

@@ -1,5 +1,5 @@
 name: install-wheel
-description: Installs the wheel for CPython 3.13 that the job `wheels` has built on one system.
+description: Installs the wheel that the job `wheels` has built on one system for `.python-version`.
 inputs:
   os:
     description: The system, as the matrix of that job names it.
@@ -9,7 +9,7 @@ runs:
   steps:
     - uses: actions/setup-python@v6
       with:
-        python-version: "3.13"
+        python-version-file: .python-version
     - uses: actions/download-artifact@v6
       with:
         name: wheels-${{ inputs.os }}
