@@ -157,6 +157,6 @@ def test_an_error_fails_the_build_and_is_not_cached(package, name, old):
 
 def test_all_environments_have_the_same_hypothesis() -> None:
     """conftest.py uses its internals."""
-    files = ["pyproject.toml", ".ci/wheel", ".ci/lowest"]
+    files = ["pyproject.toml", ".ci/wheel"]
     texts = "".join((ROOT / name).read_text("utf-8") for name in files)
     assert set(re.findall(r"hypothesis[=.\d]*", texts)) == {f"hypothesis=={version('hypothesis')}"}

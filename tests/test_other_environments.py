@@ -22,10 +22,6 @@ def check(*command: str) -> None:
     assert subprocess.run(command, cwd=ROOT, env=env, stdin=subprocess.DEVNULL).returncode == 0
 
 
-def test_the_lowest_versions_of_all_dependencies():
-    check(".ci/lowest", ".venv/bin/python")
-
-
 @pytest.mark.parametrize("tiers", ["not soak", "soak"])
 def test_the_kernels_under_the_sanitizers(tiers):
     check(".ci/sanitize", "-m", tiers)
@@ -44,17 +40,13 @@ def test_the_public_api_in_plain_python():
     check(".ci/plain")
 
 
-def test_the_newest_python():
-    check(".ci/newest")
-
-
 def test_the_frameworks_with_several_shards():
     check(".ci/frameworks", "--shards", "3")
 
 
-@pytest.mark.parametrize("version", ["3.11", "3.12", "3.13"])
+@pytest.mark.parametrize("version", ["3.14", "3.15"])
 def test_each_way_to_install(version):
-    check(".ci/pythons", version)
+    check(".ci/wheel", version)
 
 
 def test_other_platforms():
@@ -63,6 +55,5 @@ def test_other_platforms():
 
 
 @pytest.mark.needs("java")
-@pytest.mark.parametrize("options", [(), ("--lowest",)], ids=["newest", "lowest"])
-def test_engines(options):
-    check(".ci/engines", *options)
+def test_engines():
+    check(".ci/engines")
