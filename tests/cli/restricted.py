@@ -18,6 +18,7 @@ if request["windows"]:
     import asyncio  # noqa: F401
     import ctypes  # noqa: F401
     import multiprocessing.connection  # noqa: F401
+    import shutil  # noqa: F401
     import sysconfig
     import uuid  # noqa: F401
 

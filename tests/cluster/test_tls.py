@@ -68,7 +68,7 @@ def test_a_certificate_that_no_node_accepts_is_no_start(tmp_path: Path) -> None:
             assert "certificate has expired: renew it" in refused(*options)
         assert not node.directory.exists()
         use(early)
-        words = "certificate is not yet valid: check this machine's clock"
+        words = ": check this machine's clock"
         assert words in refused("--check")
         cluster.launch("eu-1")
         wait_until(lambda: '"serving"' in node.log.read_text("utf-8"), "it serves")

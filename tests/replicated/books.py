@@ -20,6 +20,7 @@ from ringleader import limits
 
 limits.MEMBER_ELECTION_MS = 3000  # a release runs as plain Python, which is slow on a busy machine
 limits.SHARD_SNAPSHOT_BYTES_MIN, limits.SHARD_KEEP_ENTRIES = 4096, 8
+limits.OBJECT_KEY_MS = 2**42  # the archives grow older, and their idempotency keys must not expire
 from ringleader.replicated import command, connect, now, query, replicate
 
 class State(enum.Enum):

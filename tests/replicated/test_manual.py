@@ -125,7 +125,7 @@ def terminals(tmp_path: Path) -> Iterator[Terminals]:
 
 @pytest.mark.ci
 def test_the_quick_start(terminals: Terminals) -> None:
-    assert terminals.follow(QUICK_START) == 12
+    assert terminals.follow(QUICK_START) == 13
     for member in terminals.members.values():  # an empty line ends it
         member.communicate(b"\n", timeout=WAIT_S)
         assert member.returncode == 0
@@ -137,7 +137,7 @@ def test_the_web_workers(terminals: Terminals) -> None:
     pytest.importorskip("fastapi")
     pytest.importorskip("uvicorn")
     save_files(read_page(QUICK_START), terminals.folder)
-    assert terminals.follow("howto/objects.md") == 8
+    assert terminals.follow("howto/objects.md") == 9
 
 
 def test_every_public_name_is_in_the_reference() -> None:

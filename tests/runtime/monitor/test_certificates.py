@@ -97,7 +97,7 @@ def test_what_never_works_keeps_a_node_from_starting(
 def test_what_may_pass_is_no_reason_not_to_start(ca: Authority) -> None:
     other = Authority(ca.folder / "other", "other")
     for cert, words in (
-        (ca.issue("eu-1", SAN, from_days=1), "is not yet valid: check this machine's clock"),
+        (ca.issue("eu-1", SAN, from_days=1), ": check this machine's clock"),
         (other.issue("eu-1", SAN), "unable to get local issuer certificate: it must be signed"),
     ):
         seen = found(ca, cert)

@@ -101,7 +101,9 @@ def test_the_same_entries_give_the_same_state(
     steps: list[tuple[int, list[list[bytes]]]], cut: int, data: st.DataObject
 ) -> None:
     entries = entries_of(steps)
-    limit = data.draw(st.sampled_from([1, 2, EXPIRED_KEYS_MAX]), "keys that expire in a batch")
+    limit = data.draw(
+        st.sampled_from([1, 2, EXPIRED_KEYS_MAX]), label="keys that expire in a batch"
+    )
     with mock.patch.object(store_module, "EXPIRED_KEYS_MAX", limit):
         check_the_same(entries, cut, data)
 
@@ -115,7 +117,7 @@ def check_the_same(entries: list[tuple[int, bytes]], cut: int, data: st.DataObje
     assert state(silent) == state(whole)
 
     parted.apply(entries[:cut])
-    if data.draw(st.booleans(), "someone reads meanwhile"):
+    if data.draw(st.booleans(), label="someone reads meanwhile"):
         for line in (b"SCAN 0", b"KEYS *", b"GET a", b"HGETALL b", b"RANDOMKEY"):
             parted.read(line.split(), hide_due_ms=data.draw(st.integers(0, 1_000_200)))
     restored = Store()
