@@ -245,7 +245,12 @@ def test_a_pause_before_the_shared_round_does_not_lengthen_the_lease(
     asyncio.run(main())
 
 
-def test_a_snapshot_is_made_in_pieces_on_another_thread_and_restored(tmp_path):
+@pytest.mark.parametrize("watches", sorted({aio._WATCHES_DESCRIPTORS, False}))
+def test_a_snapshot_is_made_in_pieces_on_another_thread_and_restored(
+    tmp_path, monkeypatch, watches
+):
+    monkeypatch.setattr(aio, "_WATCHES_DESCRIPTORS", watches)
+
     async def life(command):
         with Directory(tmp_path) as disk:
             driver = alone(GroupStorage(disk, LogIdentity("test", 1)), CutRegister())

@@ -6,6 +6,7 @@ import gc
 import pickle
 import random
 import sys
+import sysconfig
 import threading
 from collections import Counter, OrderedDict
 from functools import partial
@@ -633,7 +634,7 @@ def test_nbytes_counts_prepared_tables_and_the_spare_until_they_go() -> None:
     assert sys.getrefcount(table) == held - 1
     assert ring.nbytes == ring.table.nbytes + ring.table.state.spare_bytes
     ring.add_node("new")
-    assert ring.nbytes >= 2 * alone or not getattr(sys, "_is_gil_enabled", lambda: True)()
+    assert ring.nbytes >= 2 * alone or sysconfig.get_config_var("Py_GIL_DISABLED")
 
 
 @pytest.mark.skipif(kernels.PURE, reason="the reference has no buffers")

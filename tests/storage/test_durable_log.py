@@ -320,6 +320,7 @@ def test_other_greenlets_run_during_a_sync(tmp_path):
     subprocess.run([sys.executable, "-c", program, tmp_path], check=True, timeout=60)
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /proc")
 def test_a_closed_log_has_no_file_open(tmp_path, small):
     for base in 1, 2, 2:
         with DurableLog(tmp_path) as log:
@@ -343,7 +344,7 @@ def test_only_a_busy_log_has_spares_and_only_a_few(tmp_path, small, monkeypatch)
         log.append(1, [bytes(1000)] * 40)
         log.compact(log.last)
         assert len([*tmp_path.glob("*.log")]) == 1
-        assert spares() == DURABLE_LOG_RECYCLED_MAX + 1
+        assert spares() == 1 + DURABLE_LOG_RECYCLED_MAX * (sys.platform != "win32")
         log.append(1, [bytes(1000)] * 12)
         expected = content(log)
     assert spares() == 0
@@ -651,7 +652,7 @@ def test_a_read_only_log_changes_nothing(tmp_path, small):
 
 
 def test_a_reader_needs_a_log(tmp_path):
-    for folder, words in (tmp_path, "no log here"), (tmp_path / "typo", "No such file"):
+    for folder, words in (tmp_path, "no log here"), (tmp_path / "typo", "cannot be read"):
         with pytest.raises(StorageError, match=words):
             DurableLog(folder, read_only=True)
     assert not os.listdir(tmp_path)
