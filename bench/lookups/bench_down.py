@@ -16,6 +16,7 @@ from bench.support import peers
 from bench.support.cases import scaled, user_keys, words
 from bench.support.harness import Absent, Case, Compare, Contestant, Within
 from ringleader import Exclusion, HashRing, Replicas
+from ringleader.limits import REPLICAS_MAX
 from ringleader.placement import BoundedLoads
 
 POLICY = Replicas({"eu": 2, "us": 2, "ap": 1}, spread="even-zone")
@@ -66,7 +67,7 @@ def healthy_loop(on: HashRing, keys: list[str]) -> Callable[[], Any]:
 
 
 def by_definition(on: HashRing, key: str, down: Any) -> list[str]:
-    every = on.get_nodes(key, Replicas(len(on), spread="node"))
+    every = on.get_nodes(key, Replicas(min(len(on), REPLICAS_MAX), spread="node"))
     order = [on.node(name) for name in every if name not in down]
     return [node.name for node in POLICY.choose(order)]
 
