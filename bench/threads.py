@@ -103,7 +103,7 @@ def main() -> None:
     print(" " * 26 + "ns of CPU, 1 thread  2 threads  changes/s  speedup  unshared")
     for title, (make, work) in CASES.items():
         ring, other = make(NODES), make(NODES)
-        if getattr(sys, "_is_gil_enabled", lambda: True)():
+        if sys._is_gil_enabled():
             sys.exit("This needs a free-threaded Python whose GIL is off.")
         ways = [([ring], ring), ([ring, ring], ring), ([ring], None), ([ring, other], None)]
         rounds = [

@@ -153,8 +153,7 @@ def not_installed(command: str, imports_of=imports_of) -> set[str]:
         modules |= new
         ahead += [name for name in new if name.partition(".")[0] == "ringleader"]
     packages = {name.partition(".")[0] for name in modules}
-    stdlib = sys.stdlib_module_names
-    return packages - stdlib - {"ringleader"} - installed_or_skip(extra)
+    return packages - sys.stdlib_module_names - {"ringleader"} - installed_or_skip(extra)
 
 
 @pytest.mark.ci("assign", "backup", "simulate")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 import subprocess
 from contextlib import ExitStack
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from cluster.processes import Cluster, wait_until
-from support.certificates import Authority
+from support.certificates import NOT_YET_VALID, Authority
 
 from ringleader.limits import PEER_UNAUTHENTICATED_MAX
 
@@ -68,8 +69,7 @@ def test_a_certificate_that_no_node_accepts_is_no_start(tmp_path: Path) -> None:
             assert "certificate has expired: renew it" in refused(*options)
         assert not node.directory.exists()
         use(early)
-        words = ": check this machine's clock"
-        assert words in refused("--check")
+        assert re.search(NOT_YET_VALID, refused("--check"))
         cluster.launch("eu-1")
         wait_until(lambda: '"serving"' in node.log.read_text("utf-8"), "it serves")
-        assert words in node.log.read_text("utf-8")
+        assert re.search(NOT_YET_VALID, node.log.read_text("utf-8"))

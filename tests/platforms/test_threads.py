@@ -71,7 +71,7 @@ def test_an_idle_thread_keeps_no_old_table_alive(make: Any) -> None:
 def test_threads_replace_each_others_cached_subsets() -> None:
     shards, sizes = ShuffleShards(NODES, 1), [1, 2, 3, 4]  # all sizes share the tenant's slot
     expected = [{shards.get_node("acme", "key", size=size)} for size in sizes]
-    rounds = 100 if getattr(sys, "_is_gil_enabled", lambda: True)() else 20_000
+    rounds = 100 if sys._is_gil_enabled() else 20_000
 
     def read(size: int) -> set[str]:
         return {shards.get_node("acme", "key", size=size) for _ in range(rounds)}

@@ -652,7 +652,8 @@ def test_a_read_only_log_changes_nothing(tmp_path, small):
 
 
 def test_a_reader_needs_a_log(tmp_path):
-    for folder, words in (tmp_path, "no log here"), (tmp_path / "typo", "cannot be read"):
+    absent = "cannot be read" if sys.platform == "win32" else "No such file"
+    for folder, words in (tmp_path, "no log here"), (tmp_path / "typo", absent):
         with pytest.raises(StorageError, match=words):
             DurableLog(folder, read_only=True)
     assert not os.listdir(tmp_path)

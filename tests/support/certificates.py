@@ -9,6 +9,10 @@ from pathlib import Path
 
 from support.needs import needs
 
+#: The pattern of what a node says about an early certificate. Newer OpenSSLs add the clause.
+NOT_YET_VALID = (
+    "certificate is not yet valid( or the system clock is incorrect)?: check this machine's clock"
+)
 _CONFIG = """
 [ca]
 default_ca = here

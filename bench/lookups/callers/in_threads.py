@@ -48,7 +48,7 @@ def main(nodes: int) -> None:
 
         # Threads that shared its ring would contend for the reference counts of its points.
         mappings["uhashring"] = [ByName(list(shared.names), hash_fn=crc32) for _ in range(2)]
-    if getattr(sys, "_is_gil_enabled", lambda: True)():
+    if sys._is_gil_enabled():
         sys.exit("its GIL is enabled")
     print(*mappings, flush=True)
     with ThreadPoolExecutor(1) as first, ThreadPoolExecutor(1) as second:

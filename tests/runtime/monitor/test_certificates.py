@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from support.certificates import Authority, openssl
+from support.certificates import NOT_YET_VALID, Authority, openssl
 
 from ringleader.errors import ClusterFileError
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -97,13 +97,13 @@ def test_what_never_works_keeps_a_node_from_starting(
 def test_what_may_pass_is_no_reason_not_to_start(ca: Authority) -> None:
     other = Authority(ca.folder / "other", "other")
     for cert, words in (
-        (ca.issue("eu-1", SAN, from_days=1), ": check this machine's clock"),
+        (ca.issue("eu-1", SAN, from_days=1), NOT_YET_VALID),
         (other.issue("eu-1", SAN), "unable to get local issuer certificate: it must be signed"),
     ):
         seen = found(ca, cert)
         assert seen.fatal == []
         assert len(seen.faults) == 1
-        assert words in seen.faults[0]
+        assert re.search(words, seen.faults[0])
 
 
 def test_for_clients_alone(ca: Authority) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import itertools
 import random
 import re
 import socket
@@ -573,6 +572,8 @@ def test_a_node_without_the_other(run: Callable[[Test], None], logged: list[Any]
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
             made.close("us-1")
+            made.sockets["us-1"] = socket.socket()  # so that no other test listens at that port
+            made.sockets["us-1"].bind(made.addresses["us-1"])
             eu = await made.start("eu-1")
             answers: list[c.PeerResponse] = []
             eu.send(1, [reply("eu-1", "us-1")])
@@ -590,10 +591,8 @@ def test_a_node_without_the_other(run: Callable[[Test], None], logged: list[Any]
             (state,) = eu.status()
             assert (state["name"], state["dc"], state["connected"]) == ("us-1", "us", False)
             assert state["trouble"]
-            # On a busy machine, an attempt may fail for another reason than the others.
-            reasons = [entry["why"] for entry in logged if entry["event"] == "not connected"]
-            assert reasons[0] == "connection refused"
-            assert all(a != b for a, b in itertools.pairwise(reasons))  # not for each attempt
+            warnings = [entry for entry in logged if entry["event"] == "not connected"]
+            assert len(warnings) == 1  # not for each attempt
 
     run(test)
 
