@@ -43,7 +43,9 @@ def test_a_stopping_node_lets_a_worker_record_its_last_job(tmp_path):
 
 
 def test_a_write_in_flight_is_answered_when_its_node_is_cut_off(tmp_path):
-    with Cluster(tmp_path, settings=ONE_SHARD | {"timing": {"election_ms": 500}}) as cluster:
+    """It must not wait for its own timeout, because clients repeat it after theirs."""
+    settings = {"timing": {"election_ms": 500}, "limits": {"patience_ms": 600_000}}
+    with Cluster(tmp_path, settings=ONE_SHARD | settings) as cluster:
         cluster.start()
         with connect(cluster, "eu-1", database=1) as first:
             wait_until(lambda: first.call("SET", "made", 1) == b"OK", "database 1 serves")

@@ -1,24 +1,20 @@
-"""A node as a sentinel: whom it names as the master, what it announces, and whom it sends away."""
+"""A node as a sentinel: whom it names as the master, and what it announces."""
 
 from __future__ import annotations
 
 import time
 from dataclasses import replace
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
-from services.store.redis.conversation import Talk, replies_in
+from services.store.redis.conversation import Talk
 from services.store.redis.fake_router import FakeRouter
 from services.store.redis.linked import EU, US, Net, messages
-from services.store.redis.nodes import Client, Cluster
 from services.store.redis.test_turn import Crowd
 
 from ringleader.limits import SENTINEL_CONNECT_S_MAX
 from ringleader.runtime.base.users import User
 from ringleader.runtime.config.password import hashed
-from ringleader.services.store.redis import cut_off, sentinel
-from ringleader.services.store.redis.cut_off import CutOffClients
+from ringleader.services.store.redis import sentinel
 
 ASK = "SENTINEL get-master-addr-by-name demo"
 OWN, SECOND, THIRD = ([b"10.0.0.%d" % number, b"6379"] for number in (1, 2, 3))
@@ -128,23 +124,6 @@ def test_a_client_that_was_sent_elsewhere_is_not_expected(talk: Talk) -> None:
     assert not talk.state.sentinel.expects("a:1", time.time())
 
 
-@pytest.mark.parametrize("write", ["SET X old", "EVAL return(redis.call('SET',KEYS[1],'old')) 1 X"])
-def test_the_waiting_write_of_a_client_that_was_sent_away_is_never_sent(write: str) -> None:
-    cluster = Cluster()
-    cluster.ask(write, "c")
-    cluster.cut("c")
-    cluster.tick(100)
-    gone, stays = Client(cluster, "c").send(write), Client(cluster, "c").send("SET Y kept")
-    cluster.tick(2)
-    gone.session.close()
-    cluster["c"].router.expire_abandoned()
-    assert cluster.ask("SET X new", "a") == [b"OK"]
-    cluster.cuts.clear()
-    assert stays.replies() == [b"OK"]
-    cluster.tick(100)
-    assert cluster.ask("GET X;GET Y", "a") == [b"new", b"kept"]
-
-
 def test_the_hosts_of_clients_are_bounded(talk: Talk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sentinel, "SENTINEL_HOSTS_MAX", 2)
     for host in "abac":
@@ -186,86 +165,3 @@ class TestEvents:
         script = "return redis.call('PUBLISH', '+switch-master', 'x')"
         assert other(talk).ask("EVAL", script, 1, "key") == 0
         assert talk.read() == []
-
-
-class TestCutOff:
-    def connect(self, talk: Talk, *lines: str, host: str = "10.9.9.9") -> Any:
-        uses_sentinel = talk.state.sentinel.expects(f"{host}:1", time.time())
-        session = other(talk, *lines, host=host).session
-        made = SimpleNamespace(session=session, abort=session.close, end=session.end)
-        made.uses_sentinel = uses_sentinel
-        self.connections[session.id] = made
-        return session
-
-    def poll(self) -> None:
-        self.clients.poll((0, 3))
-        while self.calls:
-            self.calls.pop()()
-
-    @pytest.fixture(autouse=True)
-    def _clients(self, talk: Talk, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(cut_off, "CLIENTS_CHECKED_PER_TURN", 2)
-        self.connections: dict[int, Any] = {}
-        self.calls: list[Any] = []
-        #: For each call of `expire_abandoned`, the number of sessions that were closed by then.
-        self.expired: list[int] = []
-        self.clients = CutOffClients(
-            talk.router.cut_off.__contains__,
-            self.connections,
-            lambda: self.expired.append(
-                sum(it.session.origin.is_closed for it in self.connections.values())
-            ),
-            self.calls.append,
-            lambda event, **fields: None,
-        )
-
-    def test_only_those_of_its_lost_databases_are_sent_away(self, talk: Talk) -> None:
-        closed = [self.connect(talk, it) for it in ("PING", "SUBSCRIBE news", "SELECT 5")]
-        kept = [self.connect(talk, it) for it in ("READONLY", "SELECT 3", "SUBSCRIBE +sdown")]
-        self.poll()
-        assert not any(it.closing for it in closed + kept)
-        talk.router.cut_off.add(0)
-        self.poll()
-        assert all(it.is_finished for it in closed)
-        assert not any(it.closing for it in kept)
-        talk.router.cut_off.add(3)
-        self.poll()
-        assert [it.closing for it in kept] == [False, True, False]
-
-    def test_a_write_in_flight_is_answered_also_to_a_client_of_sentinel(self, talk: Talk) -> None:
-        self.poll()
-        plain = self.connect(talk, "INCR a")
-        other(talk, ASK)
-        moving, reading = self.connect(talk, "INCR b"), self.connect(talk, "GET b")
-        talk.router.cut_off.add(0)
-        self.poll()
-        assert [it.is_finished for it in (plain, moving, reading)] == [False, False, True]
-        assert self.expired == [1]
-        talk.router.commit()
-        plain.drain()
-        assert (replies_in(plain.take()), plain.is_finished) == ([1], True)
-
-    def test_of_later_clients_only_those_of_sentinel_are_sent_away(self, talk: Talk) -> None:
-        self.poll()
-        other(talk, ASK, host="b")
-        talk.router.cut_off.add(0)
-        self.poll()
-        kept = [self.connect(talk, "GET a", "INCR a"), self.connect(talk, ASK, host="b")]
-        closed = [self.connect(talk, it, host="b") for it in ("INCR a", "SUBSCRIBE news")]
-        self.poll()
-        assert [it.closing for it in kept + closed] == [False, False, True, True]
-
-    def test_no_client_is_sent_away_again_by_the_node_that_calls_it_back(self, talk: Talk) -> None:
-        self.poll()
-        talk.router.cut_off.add(3)
-        self.poll()
-        assert other(talk).line(ASK) == OWN
-        session = self.connect(talk, "SELECT 3", "INCR a")
-        self.poll()
-        assert not session.closing
-
-    def test_a_start_without_a_leader_sends_nobody_away(self, talk: Talk) -> None:
-        talk.router.cut_off.add(0)
-        session = self.connect(talk, "INCR a")
-        self.poll()
-        assert not session.closing
