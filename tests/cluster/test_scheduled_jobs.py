@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import os
 import signal
 import subprocess
@@ -199,6 +200,29 @@ def test_a_cancelled_job_is_not_done_even_if_it_returns(hosts):
             return task.cancelled(), outcomes, await cell.children("/aio")
 
     assert asyncio.run(main()) == (True, ["ran", "done"], ["done"])
+
+
+@pytest.mark.daily
+def test_a_job_has_its_own_task_and_cannot_erase_its_cancellation(hosts):
+    name = contextvars.ContextVar("name", default="caller")
+
+    async def uncancels(slot, held):
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(60)
+        asyncio.current_task().uncancel()
+
+    async def renames(slot, held):
+        name.set("job")
+
+    async def main():
+        nonlocal task
+        async with aio.connect(hosts) as cell:
+            await asyncio.wait([task := asyncio.create_task(cell.once("/own", "a", uncancels))])
+            return task.cancelled(), await cell.once("/own", "a", renames), name.get()
+
+    task = None
+    assert asyncio.run(main()) == (True, "ran", "caller")
 
 
 @pytest.mark.daily
