@@ -99,12 +99,16 @@ class TestWhoIsSentAway:
         node.lost.add(0)
         node.poll()
         kept = [node.connect("GET a;INCR a"), node.connect(ASK, "b")]
-        closed = [node.connect(it, "b") for it in ("INCR a", "SUBSCRIBE news")]
+        closed = [node.connect("SUBSCRIBE news", "b")]
         node.poll()
+        assert node.timed_out == [0], "the later commands have their whole time"
+        closed.append(node.connect("INCR a", "b"))
+        node.poll()
+        node.poll()
+        assert node.timed_out == [0, 0]
         router.commit()
         node.turn()
         assert [it.closing for it in kept + closed] == [False, False, True, True]
-        assert node.timed_out == [0], "the later commands have their whole time"
 
     def test_no_client_that_the_node_would_call_back(self, node, router):
         node.poll()
