@@ -42,9 +42,11 @@ def test_a_stopping_node_lets_a_worker_record_its_last_job(tmp_path):
             assert other.call("SCARD", "taken") + other.call("LLEN", "q") == 1000
 
 
-def test_a_write_in_flight_is_answered_when_its_node_is_cut_off(tmp_path):
-    """It must not wait for its own timeout, because clients repeat it after theirs."""
-    settings = {"timing": {"election_ms": 500}, "limits": {"patience_ms": 600_000}}
+@pytest.mark.parametrize("uses_sentinel", [False, True])
+def test_a_write_in_flight_is_answered_when_its_node_is_cut_off(tmp_path, uses_sentinel):
+    """A client of Sentinel can go elsewhere, so it does not wait for the command's timeout."""
+    limits = {"patience_ms": 600_000} if uses_sentinel else {}
+    settings = {"timing": {"election_ms": 500}, "limits": limits}
     with Cluster(tmp_path, settings=ONE_SHARD | settings) as cluster:
         cluster.start()
         with connect(cluster, "eu-1", database=1) as first:
@@ -53,6 +55,8 @@ def test_a_write_in_flight_is_answered_when_its_node_is_cut_off(tmp_path):
         def increments():
             """Return the reply, or None if the leader had changed, and the write did not begin."""
             leader = cluster.healthy("eu-1")["databases"][0]["leader"]
+            if uses_sentinel:
+                assert cluster.call(leader, "SENTINEL", "MASTERS")
             with connect(cluster, leader, database=1) as client, contextlib.ExitStack() as stack:
                 client.call("SET", "awake", 1)
                 for name in cluster.nodes.keys() - {leader}:

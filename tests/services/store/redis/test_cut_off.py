@@ -1,4 +1,4 @@
-"""A node that is cut off sends its clients away at once, and lets none of them repeat a write."""
+"""A node that is cut off sends its clients away, and lets none of them repeat a write."""
 
 import pytest
 from services.store.redis.conversation import replies_in
@@ -6,27 +6,30 @@ from services.store.redis.fake_loop import FakeLoop, FakeTransport
 from services.store.redis.fake_router import FakeRouter
 from services.store.redis.nodes import KEYS, Cluster
 from support.resp import encoded
+from support.transaction_group import key
 
 from ringleader.services.store.redis import cut_off
 from ringleader.services.store.redis.cut_off import CutOffClients
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 
 ASK = "SENTINEL get-master-addr-by-name demo"
-#: A command of `Cluster` times out after 100 ticks, and a transaction has 50 more for its outcome.
-AT_ONCE, AFTER_A_QUERY = 3, 55
+SCRIPT = "EVAL return(redis.call('INCR',KEYS[1])) 1"
+JOBS = key(0, 1).decode()
+#: A command of `Cluster` times out after 100 ticks. Its client would repeat it then.
+STILL_WAITS, BEFORE_ITS_TIMEOUT = 85, 98
 
 
 class Node:
     """The client port of a node, which is cut off from the databases in `lost`."""
 
-    def __init__(self, router, state=None, time_out=None):
+    def __init__(self, router, state=None, hurry=None):
         self.server = RedisServer(ClientSettings(), router, router)
         self.server.loop, self.server.state = FakeLoop(), state or self.server.state
-        self.lost, self.timed_out = router.cut_off, []
+        self.lost, self.hurried = router.cut_off, []
         self.clients = CutOffClients(
             self.lost.__contains__,
             self.server.connections,
-            time_out or self.timed_out.append,
+            hurry or self.hurried.append,
             self.server.loop.call_soon,
             lambda event, **fields: None,
         )
@@ -55,6 +58,10 @@ def read(client):
     return replies_in(client.read)
 
 
+def codes(client):
+    return [str(it).split()[0] for it in read(client)]
+
+
 class TestWhoIsSentAway:
     @pytest.fixture
     def router(self):
@@ -79,7 +86,7 @@ class TestWhoIsSentAway:
         node.lost.add(3)
         node.poll()
         assert [it.closing for it in kept] == [False, True, False]
-        assert node.timed_out == [0, 3]
+        assert node.hurried == [0, 0, 3]
 
     def test_a_write_in_flight_is_answered_also_to_a_client_of_sentinel(self, node, router):
         node.poll()
@@ -88,29 +95,22 @@ class TestWhoIsSentAway:
         moving, reading = node.connect("INCR b"), node.connect("BLPOP c 0")
         node.lost.add(0)
         node.poll()
-        assert [it.closing for it in (plain, moving, reading)] == [False, False, True]
+        assert [it.closing for it in (plain, moving, reading)] == [False, True, True]
         router.commit()
         node.turn()
-        assert [(read(it), it.closing) for it in (plain, moving)] == [([1], True)] * 2
+        assert (read(plain), plain.closing, codes(moving)) == ([1], True, ["UNCERTAIN"])
 
-    def test_of_later_clients_only_those_of_sentinel(self, node, router):
+    def test_of_later_clients_only_those_of_sentinel(self, node):
         node.poll()
         node.connect(ASK, "b")
         node.lost.add(0)
         node.poll()
         kept = [node.connect("GET a;INCR a"), node.connect(ASK, "b")]
-        closed = [node.connect("SUBSCRIBE news", "b")]
+        closed = [node.connect(it, "b") for it in ("INCR a", "SUBSCRIBE news")]
         node.poll()
-        assert node.timed_out == [0], "the later commands have their whole time"
-        closed.append(node.connect("INCR a", "b"))
-        node.poll()
-        node.poll()
-        assert node.timed_out == [0, 0]
-        router.commit()
-        node.turn()
         assert [it.closing for it in kept + closed] == [False, False, True, True]
 
-    def test_no_client_that_the_node_would_call_back(self, node, router):
+    def test_no_client_that_the_node_would_call_back(self, node):
         node.poll()
         node.lost.add(3)
         node.poll()
@@ -123,7 +123,7 @@ class TestWhoIsSentAway:
         node.lost.add(0)
         client = node.connect("INCR a")
         node.poll()
-        assert (client.connection.session.closing, node.timed_out) == (False, [])
+        assert not client.connection.session.closing
 
 
 class TestWaitingCommands:
@@ -134,7 +134,7 @@ class TestWaitingCommands:
         self.cluster = cluster = Cluster()
         opening = "SET X 0", "SET Y 0", "LPOP Z"  # each opens the session with a shard
         assert [cluster.ask(it) for it in opening] == [[b"OK"], [b"OK"], [None]]
-        self.node = Node(FakeRouter(), cluster.states["c"], cluster["c"].router.time_out)
+        self.node = Node(FakeRouter(), cluster.states["c"], cluster["c"].router.hurry)
         self.node.poll()
 
     def tick(self, count):
@@ -156,69 +156,89 @@ class TestWaitingCommands:
         self.node.lost.clear()
         self.tick(200)
 
-    def lose_replies(self, *clients):
+    def lose_replies(self, *clients, uses_sentinel=False):
         """Let the other leaders execute these commands, and cut "c" off before they answer."""
         self.cluster.mute |= {"a", "b"}
         sockets = [self.node.connect(it) for it in clients]
+        for each in sockets:
+            each.connection.uses_sentinel = uses_sentinel
         self.tick(1)
         assert not any(map(read, sockets))
         self.cut_off()
         return sockets
 
-    @staticmethod
-    def codes(client):
-        return [str(it).split()[0] for it in read(client)]
+    def wait_for_errors(self, clients, passed=1):
+        self.tick(STILL_WAITS - passed)
+        assert not any(map(read, clients))
+        self.tick(BEFORE_ITS_TIMEOUT - STILL_WAITS)
+        assert all(it.closing for it in clients)
+        return [codes(it) for it in clients]
 
     @pytest.mark.parametrize("count", [1, 3], ids=["alone", "in a shared request"])
-    def test_an_unknown_outcome_is_reported_at_once(self, count):
+    def test_an_unknown_outcome_is_reported_before_the_clients_timeout(self, count):
         clients = self.lose_replies(*["INCR X"] * count)
-        self.tick(AT_ONCE)
-        assert [(self.codes(it), it.closing) for it in clients] == [(["UNCERTAIN"], True)] * count
+        assert self.wait_for_errors(clients) == [["UNCERTAIN"]] * count
         self.heal()
         assert self.cluster.ask("GET X", "a") == [b"%d" % count]
 
-    @pytest.mark.parametrize(
-        "write", ["INCR Z", "LPOP Z", "EVAL return(redis.call('INCR',KEYS[1])) 1 Z"]
-    )
+    @pytest.mark.parametrize("write", ["INCR Z", "LPOP Z", SCRIPT + " Z"])
     def test_so_is_that_of_a_write_that_the_node_itself_has_proposed(self, write):
         self.cluster.cut("c")
         replica = self.cluster["c"].router.local_replicas[2]
         last, client = replica.last_index, self.node.connect(write)
         self.tick(40)
-        assert (replica.last_index, replica.leads, read(client)) == (last + 1, False, [])
+        assert (replica.last_index, replica.leads) == (last + 1, False)
         self.cut_off()
-        self.tick(AT_ONCE)
-        assert (self.codes(client), client.closing) == (["UNCERTAIN"], True)
+        assert self.wait_for_errors([client], 40) == [["UNCERTAIN"]]
 
-    def test_a_transaction_across_shards_ends_after_its_query(self):
+    def test_so_is_that_of_a_transaction_across_shards(self):
         (client,) = self.lose_replies("MSET X 1 Y 1")
-        self.tick(AFTER_A_QUERY)
-        assert (self.codes(client), client.closing) == (["UNCERTAIN"], True)
+        self.tick(STILL_WAITS)
+        assert not read(client)
+        self.tick(20)  # the coordinator looks twice, 5 ticks apart
+        assert (codes(client), client.closing) == (["UNCERTAIN"], True)
 
-    @pytest.mark.parametrize("count", [2, 300, 20_000])
-    def test_each_command_of_a_pipeline_gets_a_true_error(self, count):
-        (client,) = self.lose_replies(";".join(["INCR X", "INCR Y"] * count))
-        self.tick(10 * AT_ONCE)
-        codes = self.codes(client)
-        assert (len(codes), client.closing) == (2 * count, True)
-        assert {*codes} <= {"UNCERTAIN", "CLUSTERDOWN", "TRYAGAIN"}
+    def test_a_later_write_is_refused_before_its_clients_timeout(self):
+        self.cut_off()
+        self.tick(100)
+        client = self.node.connect("INCR X")
+        self.tick(STILL_WAITS)
+        assert not read(client)
+        self.tick(BEFORE_ITS_TIMEOUT - STILL_WAITS)
+        assert (codes(client), client.closing) == (["CLUSTERDOWN"], False)
+
+    def test_plain_clients_lose_nothing_in_a_short_outage_beside_a_client_of_sentinel(self):
+        assert self.cluster.ask(f"RPUSH {JOBS} job") == [1]
+        worker, sender = self.lose_replies(f"LPOP {JOBS}", "CLIENT REPLY OFF" + ";INCR Y" * 2000)
+        moving = self.node.connect("INCR X")
+        moving.connection.uses_sentinel = True
+        self.tick(40)
+        assert (moving.closing, worker.closing) == (True, False)
+        self.heal()
+        assert (read(worker), worker.closing, sender.closing) == ([b"job"], True, True)
+        assert self.cluster.ask("GET X;GET Y", "a") == [b"0", b"2000"]
+
+    @pytest.mark.parametrize("count", [1, 300, 20_000])
+    def test_a_client_of_sentinel_gets_a_true_error_for_each_command_at_once(self, count):
+        (client,) = self.lose_replies(";".join(["INCR X", "INCR Y"] * count), uses_sentinel=True)
+        self.tick(30)  # in which it reads them
+        errors = codes(client)
+        assert (len(errors), client.closing) == (2 * count, True)
+        assert {*errors} <= {"UNCERTAIN", "TRYAGAIN"}
         self.heal()
         for stored, own in zip(self.cluster.ask("GET X;GET Y", "a"), (0, 1), strict=True):
-            assert 0 < int(stored) <= codes[own::2].count("UNCERTAIN")
+            assert 0 < int(stored) <= errors[own::2].count("UNCERTAIN")
 
-    @pytest.mark.parametrize("write", ["SET X 1", "EVAL return(redis.call('SET',KEYS[1],1)) 1 X"])
-    def test_a_write_that_has_not_left_is_never_sent_and_a_later_one_waits(self, write):
+    @pytest.mark.parametrize("write", ["INCR X", SCRIPT + " X", "INCR X;BLPOP Z 0"])
+    def test_the_waiting_write_of_a_client_that_was_sent_away_is_never_sent(self, write):
         self.cluster.cut("c")
         self.tick(100)
-        gone = self.node.connect(write)
+        gone, stays = self.node.connect(write), self.node.connect("SET Y kept")
+        gone.connection.uses_sentinel = True
         self.tick(2)
         self.cut_off()
-        self.tick(AT_ONCE)
-        assert (self.codes(gone), gone.closing) == (["CLUSTERDOWN"], True)
-        stays = self.node.connect("SET Y kept")
-        self.node.poll()
-        self.tick(20)
-        assert self.cluster.ask("SET X new", "a") == [b"OK"]
+        assert gone.closing
+        assert self.cluster.ask("SET X 7", "a") == [b"OK"]
         self.heal()
         assert read(stays) == [b"OK"]
-        assert self.cluster.ask("GET X;GET Y", "a") == [b"new", b"kept"]
+        assert self.cluster.ask("GET X;GET Y", "a") == [b"7", b"kept"]
