@@ -218,6 +218,20 @@ class TestWaitingCommands:
         assert (read(worker), worker.closing, sender.closing) == ([b"job"], True, True)
         assert self.cluster.ask("GET X;GET Y", "a") == [b"0", b"2000"]
 
+    def test_the_waiting_write_of_a_client_that_gives_up_afterwards_is_never_sent(self):
+        self.cluster.cut("c")
+        self.tick(100)
+        self.node.server.state.clock_s = self.cluster["c"].time.now_s
+        client = self.node.connect("SET X old")
+        self.cut_off()
+        self.tick(STILL_WAITS)
+        assert client.reading, "or the node would not see the client leave"
+        client.connection.eof_received()
+        assert self.cluster.ask("SET X new", "a") == [b"OK"]
+        self.heal()
+        assert self.cluster.ask("GET X", "a") == [b"new"]
+        assert codes(client) in (["TRYAGAIN"], ["CLUSTERDOWN"])
+
     @pytest.mark.parametrize("count", [1, 300, 20_000])
     def test_a_client_of_sentinel_gets_a_true_error_for_each_command_at_once(self, count):
         (client,) = self.lose_replies(";".join(["INCR X", "INCR Y"] * count), uses_sentinel=True)
