@@ -48,7 +48,7 @@ class System(ExitStack):
         self.directory, self.wan, self.leaders, self.clients = directory, wan, leaders, clients
         # Passwords in Base64 can have characters that a URL must quote.
         self.password, self._admin_password = f"/+{secrets.token_hex(16)}", secrets.token_hex(16)
-        authority = Authority(directory / "tls", extensions=["keyUsage=critical,keyCertSign"])
+        authority = Authority(directory / "tls")
         names = [f"DNS:{dc}-1" for dc in DCS]
         names += [f"IP:{wan.host(dc, number)}" for dc in DCS for number in range(3)]
         cert = authority.issue("servers", f"subjectAltName={','.join(names)}")

@@ -38,8 +38,7 @@ def cell_of(directory: Path, count: int, **settings: object) -> Iterator[str]:
 def secure(folder: Path, hosts: dict[str, str] | None = None) -> dict[str, object]:
     """The setting `tls` for nodes with these names and addresses.  Clients trust ca.pem."""
     names = [f"DNS:{name},IP:{ip}" for name, ip in (hosts or {"eu-1": "127.0.0.1"}).items()]
-    usage = "keyUsage=critical,keyCertSign"
-    Authority(folder, extensions=[usage]).issue("node", f"subjectAltName={','.join(names)}")
+    Authority(folder).issue("node", f"subjectAltName={','.join(names)}")
     return {"cert": "node.pem", "key": "node.key", "ca": "ca.pem", "clients": True}
 
 

@@ -33,4 +33,9 @@ def check_out(commit: str, folder: Path, *paths: str) -> None:
 def release(commit: str, folder: Path) -> Path:
     """The Python code of a commit, to be run as it is; skips the test where there is no history."""
     check_out(commit, folder, "python")
+    if commit == "0535a34e":
+        # Since Python 3.14, msgspec looks up inherited annotations in the module of the subclass.
+        path = folder / "python/ringleader/node/console/gather.py"
+        line = "from ringleader.runtime.monitor.health import"
+        path.write_text(path.read_text("utf-8").replace(line, f"{line} *\n{line}"), "utf-8")
     return folder / "python"

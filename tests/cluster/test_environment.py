@@ -102,8 +102,11 @@ class Pods:
         try:
             with urllib.request.urlopen(f"http://127.0.0.1:{self.ports[name][2]}{path}") as page:
                 return bytes(page.read())
+        except urllib.error.HTTPError as error:
+            error.close()
         except (urllib.error.URLError, ConnectionError):
-            return b""
+            pass
+        return b""
 
     def waits(self, name: str, words: str) -> None:
         until(

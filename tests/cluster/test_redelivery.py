@@ -22,7 +22,7 @@ LARGE = b"x" * 2**15
 def test_only_unconfirmed_elements_return(tmp_path, has_tls):
     settings = {"shards": 1, "timing": {"election_ms": 1000}}  # a busy machine keeps its leaders
     if has_tls:
-        authority = Authority(tmp_path / "tls", extensions=["keyUsage=critical,keyCertSign"])
+        authority = Authority(tmp_path / "tls")
         cert = authority.issue("nodes", "subjectAltName=IP:127.0.0.1")
         files = {"cert": cert, "key": cert.with_suffix(".key"), "ca": authority.pem}
         settings["tls"] = {key: str(path) for key, path in files.items()} | {"clients": True}

@@ -50,7 +50,7 @@ def start(tmp_path, stack, has_tls):
     settings, options = {"name": "demo", "shards": 1, "leaders": ["eu", "us"]}, {}
     settings |= {"timing": {"election_ms": 3000}, "limits": {"patience_ms": 30_000}}
     if has_tls:
-        authority = Authority(tmp_path / "tls", extensions=["keyUsage=critical,keyCertSign"])
+        authority = Authority(tmp_path / "tls")
         cert = authority.issue("nodes", "subjectAltName=IP:127.0.0.1")
         files = {"cert": cert, "key": cert.with_suffix(".key"), "ca": authority.pem}
         settings["tls"] = {key: str(path) for key, path in files.items()} | {"clients": True}

@@ -77,7 +77,7 @@ def test_clients_leave_a_node_that_dies_or_is_cut_off(cluster: Cluster) -> None:
 
 @pytest.mark.soak
 def test_a_user_fails_over_with_tls(tmp_path: Path) -> None:
-    authority = Authority(tmp_path / "tls", extensions=["keyUsage=critical,keyCertSign"])
+    authority = Authority(tmp_path / "tls")
     cert = authority.issue("nodes", "subjectAltName=IP:127.0.0.1")
     files = {"cert": cert, "key": cert.with_suffix(".key"), "ca": authority.pem}
     tls = {key: str(path) for key, path in files.items()} | {"clients": True}

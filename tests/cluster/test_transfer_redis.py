@@ -445,7 +445,7 @@ def test_a_killed_import_resumes_and_outlives_a_leader(
 @pytest.fixture
 def staging(tmp_path: Path) -> Iterator[Cluster]:
     """One node with TLS and a password, whose files have the names that `init` gives them."""
-    authority = Authority(tmp_path / "staging", extensions=["keyUsage=critical,keyCertSign"])
+    authority = Authority(tmp_path / "staging")
     authority.issue("node", "subjectAltName=IP:127.0.0.1")
     (authority.folder / "password").touch(0o600)
     (authority.folder / "password").write_text(STAGING_PASSWORD, "utf-8")

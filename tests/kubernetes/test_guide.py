@@ -236,7 +236,7 @@ def test_a_lost_machine_and_its_volume_are_replaced(reader: Reader) -> None:
 
 
 def test_a_running_cluster_turns_on_tls(reader: Reader) -> None:
-    authority = Authority(reader.folder / "authority", extensions=["keyUsage=critical,keyCertSign"])
+    authority = Authority(reader.folder / "authority")
     guide = (deploy.FOLDER / "README.md").read_text("utf-8").replace("NAMESPACE", reader.namespace)
     listed = guide.partition("get a certificate for the names")[2].partition("\n\n")[0]
     names = ",".join(f"DNS:{it}" for it in re.findall("`(.*?)`", listed))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -37,16 +36,14 @@ def openssl(folder: Path, *args: str) -> None:
 
 
 class Authority:
-    """One that signs whatever it is asked to. `extensions` are those of its own certificate.
+    """One that signs whatever it is asked to.
 
     Attributes:
         folder: of all that it makes: NAME.pem and NAME.key, its own among them.
         pem: its certificate.
     """
 
-    def __init__(
-        self, folder: Path, name: str = "ca", days: int = 3650, extensions: Sequence[str] = ()
-    ) -> None:
+    def __init__(self, folder: Path, name: str = "ca", days: int = 3650) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.folder, self.name = folder, name
         self.pem = folder / f"{name}.pem"
@@ -56,7 +53,7 @@ class Authority:
             folder,
             *("req", "-x509", *_NEW, "-subj", f"/CN={name}", "-days", str(days)),
             *("-keyout", f"{name}.key", "-out", self.pem.name),
-            *(word for each in extensions for word in ("-addext", each)),
+            *("-addext", "keyUsage=critical,keyCertSign"),
         )
 
     def issue(
