@@ -227,7 +227,9 @@ def test_latency(record: Record, consensus: str) -> None:
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_idle_databases(record: Record, consensus: str) -> None:
-    stores = [Ringleader(name, consensus=consensus) for name in ("15 idle databases", "none")]
+    # Six nodes share the cores. An election for lack of CPU would end the measurement.
+    settings = {"consensus": consensus, "timing": {"election_ms": 1000, "heartbeat_ms": 50}}
+    stores = [Ringleader(name, **settings) for name in ("15 idle databases", "none")]
     with ExitStack() as stack:
         for store in stores:
             directory = stack.enter_context(folder())

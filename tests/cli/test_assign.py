@@ -736,7 +736,8 @@ def test_memory_does_not_grow_with_the_file(start: Start, tmp_path: Path, origin
         else:
             pq.write_table(table, path, row_group_size=count, use_dictionary=False)
         del keys, table
-        process = start("-c", PEAK, "assign", path.name, "--nodes", NODES, "-o", f"{number}.csv")
+        words = ["--nodes", NODES, "-o", f"{number}.csv", *["--column", "id"] * (origin == "csv")]
+        process = start("-c", PEAK, "assign", path.name, *words)
         _, err = process.communicate(timeout=120)
         assert process.returncode == 0, err
         peaks.append(int(err.split()[-1]) * 1024)

@@ -100,7 +100,7 @@ def test_haproxy_gets_the_configuration_that_the_benchmark_of_failover_runs(fold
 @pytest.mark.soak
 @pytest.mark.needs("haproxy", "promtool")
 def test_haproxy_and_prometheus_accept_their_files(run, tmp_path):
-    run("init", "orders", "eu=::1,nodes=2", "eu=127.0.0.1", "eu=127.0.0.2")
+    run("init", "orders", "eu=::1,nodes=2", "eu=127.0.0.1", "eu=127.0.0.2", "--shards", "1")
     for place, command in (
         ("clients", "haproxy -c -f eu.haproxy.cfg"),
         ("monitoring", "promtool check config prometheus.yml"),

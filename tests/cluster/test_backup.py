@@ -202,7 +202,7 @@ def test_restored_nodes_mix_with_no_others(tmp_path: Path) -> None:
         cluster.kill("eu-1", "eu-2")
         token = int(time.time())
         restore(file, cluster, token, "eu-1", "eu-2")
-        wait_until(lambda: not cluster.status("eu-3")["shards"][0]["has_lease"], "no lease")
+        logs(cluster, "eu-3", "closing clients")  # that would end the backup's connection too
         stale = run("backup", tmp_path / "no", "--config", cluster.config, "--patience=0", code=1)
         assert "eu-3: no leader confirms" in stale
         assert sorted(each.name for each in tmp_path.iterdir()) == ["backup", "c"]

@@ -68,8 +68,8 @@ def test_blocked_clients(tmp_path: Path, consensus: str) -> None:
                 cluster.pause(leader)  # it then finds the end right behind the command
                 gone.send(("BRPOP", "q", 0))
             cluster.resume(leader)
-            back = b"pushed_back_elements:1\r\n"
-            wait_until(lambda: back in cluster.call(leader, "INFO", "stats"), "a push-back")
+            back = b"redelivered_pops:1\r\n"
+            wait_until(lambda: back in cluster.call(leader, "INFO", "stats"), "a redelivery")
             assert cluster.call(own, "LRANGE", "q", 0, -1) == [large]
             cluster.call(own, "DEL", "q")
 

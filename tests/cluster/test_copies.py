@@ -67,8 +67,9 @@ def test_a_copy_with_only_new_addresses_forgets_those_of_its_original(tmp_path: 
             wait_until(lambda it=name: stored_map(production.nodes[it].directory), "it has the map")
         production.healthy("eu-1")
         production.stop()
-        for name in ("eu-1", "eu-2"):  # eu-3 never runs here
-            shutil.copytree(production.nodes[name].directory, staging.nodes[name].directory)
+        # Like a snapshot of the disks, this keeps the inodes. eu-3 never runs here.
+        for name in ("eu-1", "eu-2"):
+            production.nodes[name].directory.rename(staging.nodes[name].directory)
         directory = staging.nodes["eu-1"].directory
         staging.launch("eu-1")
         says(staging, "eu-1", '"serving"')

@@ -27,9 +27,9 @@ def serves(cluster: Cluster, name: str, db: int, word: str) -> None:
 
 def is_stopped(cluster: Cluster, name: str, db: int) -> None:
     """Assert that a database takes no write through this node."""
-    error = hiredis.ReplyError, r"^(CLUSTERDOWN|UNCERTAIN|TRYAGAIN)"
-    kind, words = (ConnectionError, "the server closed") if db else error
-    with pytest.raises(kind, match=words):
+    # UNCERTAIN is the reply if the node has forwarded the write before it gave up on its link.
+    words = "^UNCERTAIN|the server closed" if db else "^(CLUSTERDOWN|UNCERTAIN|TRYAGAIN)"
+    with pytest.raises((hiredis.ReplyError, ConnectionError), match=words):
         cluster.call(name, "SET", "refused", "v", db=db, seconds=30)
 
 

@@ -92,6 +92,6 @@ def test_databases_are_placed_and_shown(cluster: CellCluster, tmp_path: Path) ->
         problem = "no majority answers for database 2"
         assert problem in run(cluster, "status --check", 1).output
         assert problem in run(cluster, "cluster status", 1).output
-        browser.sees("database 2 has no majority", "#headline")
+        browser.sees("no reads or writes of database 2", "#headline")
         browser.picture(tmp_path / "stopped.png")
         assert not browser.errors()

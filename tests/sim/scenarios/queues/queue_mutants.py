@@ -291,7 +291,7 @@ MUTANTS = {
     "long-job-returns-after-a-failure": Mutant(
         "17", Redelivery._verdict, "if not receipts.is_open:", "if True:", FAULTS, LongJob),
     "delivery-is-never-confirmed": Mutant(
-        "17", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
+        "12", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
         RedeliveryScenario),
     "deliveries-of-a-dead-node-stay": Mutant(
         "12", StoreService._poll_deliveries, "if store.deliveries and", "if False and", FAULTS,
