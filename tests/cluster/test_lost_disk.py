@@ -87,7 +87,7 @@ def test_a_disk_that_was_not_mounted(tmp_path: Path, consensus: str) -> None:
         def mount() -> None:
             cluster.kill(b)
             shutil.rmtree(mounted)
-            shutil.copytree(tmp_path / "unmounted", mounted)
+            (tmp_path / "unmounted").rename(mounted)  # a copy would not vote
             cluster.launch(b)
 
         # The others cannot do without it yet, so nothing was given up.
@@ -97,7 +97,7 @@ def test_a_disk_that_was_not_mounted(tmp_path: Path, consensus: str) -> None:
         # Now they can: it comes back as a new member, from an empty directory.
         cluster.start(c)
         cluster.kill(b)
-        shutil.rmtree(mounted)
+        mounted.rename(tmp_path / "unmounted")
         cluster.launch(b)
         wait_until((mounted / "refetch.json").exists, "it fetches all data")
         cluster.healthy(a)
