@@ -230,7 +230,7 @@ def test_large_values_within_the_bandwidth_of_a_slow_disk_are_no_overload(tmp_pa
         assert outcomes(cluster, "eu-1", 60, 10, 50_000) == {"OK": 600}
 
 
-@pytest.mark.soak
+@pytest.mark.ci
 def test_a_disk_that_is_the_bottleneck_refuses_the_excess_and_recovers(tmp_path: Path) -> None:
     with on_a_slow_disk(tmp_path, 5, bytes_per_s=2e6) as cluster:
         peak = outcomes(cluster, "eu-1", 100, 8, 50_000)

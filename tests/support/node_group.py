@@ -168,6 +168,9 @@ class Node:
     def carries(self, peer: str, group: int) -> bool:
         return self.connected(peer)
 
+    def holds_requests(self, peer: str, group: int) -> bool:
+        return False
+
     def silent(self, peer: str) -> bool:
         return not self.connected(peer)
 

@@ -72,6 +72,13 @@ class LeaderCache:
         is_reached = self.peers.carries(leader, number) and not self.peers.silent(leader)
         return leader if is_reached else None
 
+    def reaches_at_once(self, number: int) -> bool:
+        """Return whether a command would reach a shard's leader without waiting on this node."""
+        leader = self.reachable_leader(number)
+        if leader is None or leader == self.name:
+            return leader is not None
+        return not self.peers.holds_requests(leader, number)
+
     def _is_unaware(self, replica: Replica) -> bool:
         """Return whether a peer has announced that it leads a shard, and the local `replica` of
         that shard knows no leader or only an older term.

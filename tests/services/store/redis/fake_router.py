@@ -183,6 +183,11 @@ class FakeRouter:
         self.unpolled_s = 0.0
         #: The shards that `commit` leaves out, as if a script held them.
         self.held: set[int] = set()
+        #: The shards whose commands would wait on this node, as behind a full link.
+        self.backed_up: set[int] = set()
+
+    def reaches_at_once(self, number: int) -> bool:
+        return number not in self.backed_up
 
     def known_leader(self, number: int) -> str | None:
         return self.name

@@ -100,6 +100,22 @@ def test_the_single_commands_of_waiting_connections_need_room_too() -> None:
     assert not any(it.session.unanswered_count for it in node.talks[:4])
 
 
+@pytest.mark.parametrize(
+    ("size", "is_backed_up", "waits"),
+    [(50_000, False, False), (50_000, True, True), (limits.CLIENT_LONG_BYTES, False, True)],
+)
+def test_a_single_write_is_left_to_the_refusals_of_a_leader_that_it_reaches(
+    size: int, is_backed_up: bool, waits: bool
+) -> None:
+    """At the gate, all would wait until their clients give up, if the disk is too slow for them."""
+    node = Node()
+    node.router.backed_up = {0} if is_backed_up else set()
+    last = [node.client(encoded("SET", "key", "x" * size)) for _ in range(20)][-1]
+    assert (last.is_at_gate, last.session.origin.is_refusable) == (waits, not waits)
+    assert (node.router.begun_count < 20) == waits
+    node.finish()
+
+
 def test_small_commands_count_with_more_than_their_size() -> None:
     node = Node()
     pushes = encoded("INCR", "a") * 400

@@ -41,7 +41,8 @@ cdef class Admission:
     cpdef bint begin_step(self, int64_t buffered_bytes, int64_t queued_bytes) except -1
     @cython.locals(size=int64_t)
     cdef int64_t _outstanding_bytes(self) except -1
-    cpdef bint is_exempt(self) except -1
+    cpdef bint is_single(self) except -1
+    cpdef bint is_long(self) except -1
     cpdef bint may_write(self, tuple shards, int64_t size) except -1
     cpdef bint may_write_together(self, tuple shards, bint is_first) except -1
     @cython.locals(is_reserved=bint)

@@ -215,10 +215,14 @@ class Admission:
         size = self.unanswered_bytes + self.backlog_bytes
         return size + self._buffered_bytes + self._queued_bytes
 
-    def is_exempt(self) -> bool:
-        """Return whether a command that is only queued needs no admission, if it is the last parsed
-        one of a connection with none in flight. It is then no part of a pipeline."""
+    def is_single(self) -> bool:
+        """Return whether the last parsed command of a connection with none in flight is no part of
+        a pipeline."""
         return not self._buffered_bytes and self.state is OPEN
+
+    def is_long(self) -> bool:
+        """Return whether so much is outstanding that it belongs to the gate of long pipelines."""
+        return self._outstanding_bytes() > CLIENT_LONG_BYTES
 
     def may_write(self, shards: Shards, size: int) -> bool:
         """Return whether a write may begin. If not, the connection is WAITING."""
@@ -231,7 +235,7 @@ class Admission:
         self._end_admission()
         if self.state is ADMITTED:  # that has made room, and its place in the queue was the first
             return True
-        gate = self._shared.gates[self._database, self._outstanding_bytes() > CLIENT_LONG_BYTES]
+        gate = self._shared.gates[self._database, self.is_long()]
         if self._gate is not None and self._gate is not gate:
             self._gate.leave(self)
         self._gate = gate
