@@ -237,3 +237,25 @@ def test_a_disk_that_is_the_bottleneck_refuses_the_excess_and_recovers(tmp_path:
         assert peak.keys() == {"OK", "TRYAGAIN"}
         assert peak["OK"] > 150  # half of what the disk can write meanwhile
         assert outcomes(cluster, "eu-1", 10, 5, 50_000) == {"OK": 50}
+
+
+@pytest.mark.soak
+def test_pipelines_whose_clients_give_up_on_a_slow_disk_do_not_all_end_late(tmp_path: Path) -> None:
+    """25 arrive each second, and the disk writes 10. In the order of arrival, none is in time."""
+
+    def is_in_time(number: int) -> bool:
+        time.sleep(max(0, began_s + number / 25 - time.monotonic()))
+        until_s = time.monotonic() + 5
+        with suppress(OSError), cluster.connect("eu-1") as connection:
+            connection.send(*[("SET", "key", bytes(5000))] * 40)
+            for _ in range(40):
+                connection.sock.settimeout(max(0.001, until_s - time.monotonic()))
+                if connection.reply() != b"OK":
+                    return False
+            return True
+        return False
+
+    with on_a_slow_disk(tmp_path, 5, bytes_per_s=2e6) as cluster, ThreadPoolExecutor(200) as pool:
+        began_s = time.monotonic()
+        results = list(pool.map(is_in_time, range(25 * 22)))
+    assert sum(results[25 * 8 : 25 * 18]) > 25  # a quarter of what the disk writes meanwhile

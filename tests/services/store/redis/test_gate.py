@@ -404,11 +404,28 @@ def served_next(node: Node, waiting: list[Talk], count: int) -> list[Talk]:
     return served
 
 
-def test_a_growing_queue_keeps_its_order() -> None:
+def test_a_growing_queue_keeps_its_order_while_its_clients_stay() -> None:
+    """That is how a bulk load begins."""
     node, waiting = with_a_growing_queue()
-    waiting.pop(1).session.give_up()
     served = served_next(node, waiting, 8)
     assert served == waiting[: len(served)]
+
+
+def test_once_a_client_gives_up_it_mostly_serves_the_newest_and_still_the_oldest() -> None:
+    node, waiting = with_a_growing_queue()
+    waiting.pop(1).session.give_up()
+    assert served_next(node, waiting, 8) == [waiting[0], *waiting[-7:]]
+
+
+def test_a_client_that_gives_up_does_not_end_the_replies_of_those_that_wait() -> None:
+    node, waiting = with_a_growing_queue()
+    waiting.pop(0).session.give_up()
+    for talk in waiting:
+        talk.read()
+    for _ in range(7):
+        node.step(0.25)
+    assert any(it.is_at_gate for it in waiting)
+    assert all(it.read() for it in waiting)
 
 
 @pytest.mark.parametrize(
