@@ -194,3 +194,14 @@ def test_the_last_fragment_frees_its_lane_even_amid_a_frame() -> None:
     for data in (frame, frame[:-1], frame):
         line.far.add_fragment(c.Fragment(0, True, -1), data)
     assert [it for it, _ in line.arrived] == [request, request]
+
+
+def test_a_flow_is_held_back_only_if_a_drain_has_left_it() -> None:
+    """Each response of a confined group passes through a flow. A node that took that for a slow
+    link sent busy notices, and so kept the commands that it refused from ever timing out."""
+    outbox, small, large = Line(1e5, 0.1).outbox, (c.RESPONSES, 1), (c.RESPONSES, 2)
+    outbox.put(small, [bytes(100)])
+    outbox.put(large, [bytes(10**6)])
+    assert (outbox.is_held_back(small), outbox.is_held_back(large)) == (False, False)
+    outbox.drain()
+    assert (outbox.is_held_back(small), outbox.is_held_back(large)) == (False, True)
