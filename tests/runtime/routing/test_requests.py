@@ -352,3 +352,24 @@ def test_restored_shards_begin_a_chain_and_sessions_of_their_own(consensus: str)
     assert [done(group, "INCR", "1n") for _ in range(5)] == [[3], [4], [5], [6], [7]]
     group.tick(10)
     assert len({node.shards[1].machine.snapshot() for node in group.nodes.values()}) == 1
+
+
+def test_each_request_that_waits_for_a_session_on_a_cut_off_node_gets_its_own_time() -> None:
+    group = cluster()
+    node = group["b"]  # it has no session yet
+    group.cut("b")
+    group.tick(130)
+
+    def wait(part: float) -> None:
+        until_s = node.router.clock.now_s() + part * node.router.timeout_s
+        while node.router.clock.now_s() < until_s:
+            node.router.hurry(1)
+            group.tick(1)
+
+    first = node.ask("GETSET", "1k", "v", origin=Origin(0.0))
+    wait(0.5)
+    second = node.ask("GETSET", "1k", "w", origin=Origin(0.0))
+    wait(0.45)
+    assert (len(first), second) == (1, [])
+    wait(0.5)
+    assert [it.text.split()[0] for it in first + second] == ["CLUSTERDOWN"] * 2
