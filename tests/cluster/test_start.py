@@ -103,7 +103,7 @@ def test_what_may_pass_is_told_from_what_stays(
     host = node.host
     with contextmanager(trouble)(node):
         if node.host != host:
-            begun.write_config()
+            begun.write_config(tls={"peers": False})
         done = subprocess.run(
             begun.command(node), capture_output=True, encoding="utf-8", timeout=START_SECONDS_MAX
         )

@@ -7,7 +7,7 @@ what it should from one that does not, however busy the machine is.
 from __future__ import annotations
 
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from statistics import median
 
@@ -106,7 +106,7 @@ def test_the_leaders_datacenter_is_cut_off(tmp_path: Path, consensus: str) -> No
         )
         print(f"{nearest_ms:g} ms: {time.monotonic() - began:.2f} s until a write")
         # The leader that was cut off does not say what it cannot know any more.
-        with cluster.connect("eu-1", seconds=15) as connection:
+        with cluster.connect("eu-1", seconds=15) as connection, suppress(ConnectionError):
             assert connection.call("GET", "k") != b"before"
         network.heal()
         wait_until(

@@ -71,7 +71,7 @@ SERVERS = {
     "uwsgi": (UWSGI, ""),
     "uwsgi-master": ([*UWSGI, "--master"], ""),
     "uwsgi-decorators": ([*UWSGI, "--master"], "import uwsgidecorators"),
-    "uwsgi-python-hooks": ([*UWSGI, "--master", "--py-call-osafterfork"], ""),
+    "uwsgi-python-hooks": ([*UWSGI, "--master", "--py-call-uwsgi-fork-hooks"], ""),
 }
 
 
