@@ -43,7 +43,9 @@ class Authority:
         pem: its certificate.
     """
 
-    def __init__(self, folder: Path, name: str = "ca", days: int = 3650) -> None:
+    def __init__(
+        self, folder: Path, name: str = "ca", days: int = 3650, has_key_usage: bool = True
+    ) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.folder, self.name = folder, name
         self.pem = folder / f"{name}.pem"
@@ -53,7 +55,7 @@ class Authority:
             folder,
             *("req", "-x509", *_NEW, "-subj", f"/CN={name}", "-days", str(days)),
             *("-keyout", f"{name}.key", "-out", self.pem.name),
-            *("-addext", "keyUsage=critical,keyCertSign"),
+            *("-addext", "keyUsage=critical,keyCertSign") * has_key_usage,
         )
 
     def issue(

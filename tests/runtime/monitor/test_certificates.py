@@ -51,7 +51,10 @@ def found(of: Authority, cert: Path, **given: Any) -> CertificateProblems:
     return check_certificate(configured(of, cert, **given), "eu-1")
 
 
-def test_a_good_one_has_nothing_wrong(ca: Authority) -> None:
+def test_a_good_one_has_nothing_wrong(tmp_path: Path) -> None:
+    strict = Authority(tmp_path / "strict")
+    assert found(strict, strict.issue("eu-1", SAN)) == CertificateProblems()
+    ca = Authority(tmp_path / "lax", has_key_usage=False)
     uses = ("extendedKeyUsage=serverAuth,clientAuth", "keyUsage=digitalSignature")
     for extensions in ((SAN,), (SAN, *uses)):
         seen = found(ca, ca.issue("eu-1", *extensions))
