@@ -15,7 +15,11 @@ from runtime.counter import TIMEOUT_S, wait_for
 from support.ports import free_ports
 
 from ringleader.errors import MisuseError, SchemaError, SettingError
-from ringleader.limits import OBJECT_ALARM_ATTEMPTS
+from ringleader.limits import (
+    OBJECT_ALARM_ATTEMPTS,
+    OBJECT_ALARM_RETRY_MS_MAX,
+    OBJECT_ALARM_RETRY_STEP_MS,
+)
 from ringleader.replicated import (
     AlarmInfo,
     ArgumentError,
@@ -32,7 +36,9 @@ from ringleader.replicated import (
     set_alarm,
 )
 from ringleader.replicated.testing import advance_clock, check, local_members
+from ringleader.services.objects import jobs
 from ringleader.services.objects.models import Model
+from ringleader.services.objects.rows import NEVER_MS, RetriedAlarm
 
 HOUR = 3600.0
 
@@ -225,7 +231,7 @@ def test_the_open_pages_name_no_object_alarm_or_exception(tmp_path: Path) -> Non
         IS_UP[0] = False
         for _ in range(OBJECT_ALARM_ATTEMPTS):
             advance_clock(member, HOUR + 1)
-        assert alarm_counts(member) == [0, 0, 1]
+        assert alarm_counts(member) == [1, 0, 1]
         wait_for(lambda: "alarms" in page("/console/now"), "the warning")
         shown = " ".join(map(page, ("/status", "/health/all", "/metrics", "/console/now")))
         for private in "ann@example.com", "'refresh'", "4111-1111":
@@ -233,7 +239,7 @@ def test_the_open_pages_name_no_object_alarm_or_exception(tmp_path: Path) -> Non
 
 
 @pytest.mark.ci
-def test_an_alarm_that_raises_runs_again_and_then_stays_as_failed(tmp_path: Path) -> None:
+def test_an_alarm_that_raises_runs_again_also_after_it_has_failed(tmp_path: Path) -> None:
     IS_UP[0] = True
     with replicate(Rates, directory=tmp_path) as member:
         (rates := member.get()).refresh("bank")
@@ -252,24 +258,67 @@ def test_an_alarm_that_raises_runs_again_and_then_stays_as_failed(tmp_path: Path
         IS_UP[0] = False
         for _ in range(OBJECT_ALARM_ATTEMPTS):
             advance_clock(member, HOUR + 1)
+    with replicate(Rates, directory=tmp_path) as member:
+        member.wait_ready(TIMEOUT_S)
+        advance_clock(member, 99 * HOUR)
+        updates, [failed] = (rates := member.get()).state()
+        assert (updates, failed.has_failed) == (2, True)
+        assert failed.failures > OBJECT_ALARM_ATTEMPTS
+        assert alarm_counts(member) == [1, 0, 1]
+        assert "'refresh' of the object '': ConnectionError: bank" in member.status()["warnings"][0]
+        IS_UP[0] = True
+        advance_clock(member, OBJECT_ALARM_RETRY_MS_MAX / 1000 + 1)
+        assert rates.state()[0] == 3
+        assert (alarm_counts(member), member.status()["warnings"]) == ([1, 0, 0], [])
+
+
+@pytest.mark.ci
+def test_an_alarm_that_an_earlier_release_has_stopped_runs_only_if_it_is_set_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def stopped(due_ms: int, *rest: Any) -> RetriedAlarm:
+        return RetriedAlarm(NEVER_MS, *rest[:2], OBJECT_ALARM_ATTEMPTS, *rest[3:])
+
+    IS_UP[0] = True
+    with monkeypatch.context() as patches, replicate(Rates, directory=tmp_path) as member:
+        patches.setattr(jobs, "RetriedAlarm", stopped)
+        member.get().refresh("bank")
+        IS_UP[0] = False
+        advance_clock(member, HOUR + 1)
     IS_UP[0] = True
     with replicate(Rates, directory=tmp_path) as member:
-        updates, [failed] = (rates := member.get()).state()
+        member.wait_ready(TIMEOUT_S)
         advance_clock(member, 99 * HOUR)
-        assert (updates, failed.failures, failed.has_failed) == (2, OBJECT_ALARM_ATTEMPTS, True)
-        assert alarm_counts(member) == [0, 0, 1]
-        assert "'refresh' of the object '': ConnectionError: bank" in member.status()["warnings"][0]
+        updates, [failed] = (rates := member.get()).state()
+        assert (updates, failed.has_failed, alarm_counts(member)) == (1, True, [0, 0, 1])
+        assert "only if a command sets them again" in member.status()["warnings"][1]
         rates.refresh("bank")
         assert (alarm_counts(member), member.status()["warnings"]) == ([1, 0, 0], [])
 
 
-def test_an_alarm_that_is_undone_never_fails_for_good() -> None:
+def test_alarms_that_have_failed_run_at_common_times() -> None:
+    with replicate(Bell) as member:
+        (bell := member.get()).set_broken(True)
+        for key in "abcde":
+            bell.plan(key, 0)
+        for _ in range(OBJECT_ALARM_ATTEMPTS):
+            advance_clock(member, HOUR)
+        [machine] = member._calls.machines.values()
+        assert machine.rows is not None
+        times_ms = [due[0] for due in machine.rows.schedule.due(NEVER_MS, 9)]
+    assert [at % OBJECT_ALARM_RETRY_STEP_MS for at in times_ms] == [0] * 5
+
+
+def test_an_alarm_that_is_undone_fails_too_and_runs_when_it_can() -> None:
     with replicate(Bell) as member:
         (bell := member.get()).set_broken(True)
         bell.plan("a", 0)
         for _ in range(OBJECT_ALARM_ATTEMPTS + 1):
             advance_clock(member, HOUR)
-        assert alarm_counts(member) == [1, 1, 0]
+        assert alarm_counts(member) == [1, 0, 1]
+        bell.set_broken(False)
+        advance_clock(member, HOUR)
+        assert (bell.heard(), alarm_counts(member)) == (["a"], [0, 0, 0])
 
 
 @pytest.mark.ci
@@ -318,6 +367,21 @@ def test_a_class_that_would_strand_alarms_is_refused(tmp_path: Path) -> None:
         advance_clock(member, HOUR + 1)
         member.upgrade()
         assert member.get().heard() == ["a"]
+
+
+@pytest.mark.ci
+def test_a_class_may_drop_the_command_of_an_alarm_that_has_failed(tmp_path: Path) -> None:
+    with replicate(Bell, directory=tmp_path) as member:
+        member.get().set_broken(True)
+        member.get().plan("a", 0)
+        for _ in range(OBJECT_ALARM_ATTEMPTS):
+            advance_clock(member, HOUR)
+    for hours in 99, 199:
+        with replicate(RenamedBell, directory=tmp_path) as member:
+            member.wait_ready(TIMEOUT_S)
+            advance_clock(member, hours * HOUR)
+            assert (member.get().heard(), alarm_counts(member)) == ([], [1, 0, 1])
+            assert "the class lacks ring(text: str)" in member.status()["warnings"][0]
 
 
 @pytest.mark.ci

@@ -117,7 +117,9 @@ OBJECT_SMALL_ROWS_MAX: Final = 64
 #: An alarm that has had no effect runs again after this time, which doubles up to the second.
 OBJECT_ALARM_RETRY_MS: Final = 1000
 OBJECT_ALARM_RETRY_MS_MAX: Final = 600_000
-#: An atomic alarm that raises has failed for good at this attempt, which is after 27 minutes.
+#: After the longest pause, it runs at a multiple of this time, so that many share one batch.
+OBJECT_ALARM_RETRY_STEP_MS: Final = 10_000
+#: An alarm counts as failed once so many attempts have had no effect, which is after 27 minutes.
 OBJECT_ALARM_ATTEMPTS: Final = 12
 #: An alarm that is this late counts as overdue.
 OBJECT_ALARM_OVERDUE_MS: Final = 60_000

@@ -69,7 +69,7 @@ MUTANTS = {
         {15}, JOBS, "return result, False  # it has changed", "copy.alarms = {alarm: None}  #"
     ),
     "a cancelled alarm stays in the schedule": _bug(
-        {15}, rows.Schedule.replace, "if gone and self", "if gone and alarm and self"
+        {15}, rows.Schedule.replace, "if gone and gone", "if gone and alarm and gone"
     ),
 }
 TABLE = Table(MUTANTS, run, 60, __file__, runs_control=True)

@@ -189,7 +189,7 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "Alarms of shard {{ $labels.shard }} have failed, and will not run. See ringleader status."
+          summary: "Alarms of shard {{ $labels.shard }} have failed 12 times or more. See ringleader status."
 
       # A command has no series before its first refusal, which increase() alone would miss.
       - alert: RingleaderUnsupportedCommands
