@@ -14,6 +14,7 @@ import heapq
 import json
 import operator
 import pickle
+import time
 import weakref
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
@@ -30,13 +31,14 @@ from support.scale import seeds
 
 from ringleader import kernels
 from ringleader.errors import StateError
-from ringleader.services.objects import copies, fields, jobs, kept, keys, pages
+from ringleader.services.objects import copies, differences, fields, jobs, kept, keys, pages
 from ringleader.services.objects.codec import Saving
 from ringleader.services.objects.containers import Table
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.models import Model
 from ringleader.services.objects.rows import ObjectRows, RowEdits, RowView, changed
+from ringleader.services.objects.values import encode
 
 #: What `State.run` and `State.look` do.
 STEPS: list[Callable[[Any], Any]] = []
@@ -518,6 +520,16 @@ def test_a_query_changes_nothing_in_or_beside_a_defaultdict_or_a_table(step, is_
     assert refused == [is_change] * 2
 
 
+@pytest.mark.parametrize("key", ["7", "missing"])
+def test_a_query_compares_no_item_of_a_long_dict_in_a_table(key, monkeypatch):
+    hits = defaultdict(int, dict.fromkeys(map(str, range(2000)), 1))
+    (stored := Stored(Model(Site, ""))).do(lambda it: it.accounts.update({0: Account(0, hits)}))
+    sizes = []
+    monkeypatch.setattr(differences, "encode", lambda it: sizes.append(encode(it)) or sizes[-1])
+    assert not stored.is_refused(lambda it: it.accounts[0].hits[key])
+    assert 0 < sum(map(len, sizes)) < 200
+
+
 def test_a_reference_that_outlives_its_command_changes_nothing() -> None:
     stored, job, numbers = Stored(), Job(1), [7]
     held: list[Job] = []
@@ -579,9 +591,50 @@ def test_a_class_with_its_own_snapshot_has_the_same_guarantees() -> None:
         stored.call("add", word)
     with pytest.raises(StateError, match="cannot be read"):
         stored.call("add", None)
-    with pytest.raises(StateError, match="changes the value of snapshot"):
+    with pytest.raises(StateError, match="changes the field `text`"):
         stored.call("take")
     assert stored.loaded().text == "a b c "
+
+
+class Scores:
+    """No two of its snapshots are equal, as with one by `gzip`, which holds the time."""
+
+    __slots__ = ("__dict__", "rounds")
+
+    def __init__(self) -> None:
+        self.restore(({}, 0.0))
+
+    def snapshot(self) -> tuple[dict[str, int], float]:
+        return dict(self.points), time.perf_counter() if self.points else 0.0
+
+    def restore(self, state: tuple[dict[str, int], float]) -> None:
+        self.points, self.rounds = defaultdict(int, state[0]), 1000
+        self.ranking, self._is_sorted = None, False
+
+    @command
+    def run(self) -> None:
+        STEPS[-1](self)
+
+    @query
+    def look(self) -> str:
+        return str(STEPS[-1](self))
+
+
+@pytest.mark.parametrize(
+    ("step", "is_change"),
+    [
+        ("it.points['ann'], it.points['bob']", False),
+        ("it.ranking, it._is_sorted, it.best = sorted(it.points), True, 'ann'", False),
+        ("it.rounds += 1; it.rounds -= 1", False),
+        ("it.rounds += 1", True),
+        ("it.points = {}", True),
+        ("del it.points", True),
+    ],
+)
+def test_a_query_of_a_class_with_snapshot_may_fill_caches_but_not_assign(step, is_change):
+    (stored := Stored(Model(Scores, ""))).do(lambda it: it.points.update(ann=1))
+    assert stored.is_refused(lambda it: exec(step, globals(), {"it": it})) == is_change
+    assert stored.loaded().points == {"ann": 1}
 
 
 class Indexed:

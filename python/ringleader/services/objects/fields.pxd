@@ -11,6 +11,7 @@ cdef class Fields:
     cdef readonly bint saves
     cdef public bint compares
     cdef public bint is_lazy
+    cdef public dict reused
     cdef readonly object problem
     cdef public object savepoints
     cdef readonly Py_ssize_t opened
