@@ -143,7 +143,7 @@ def test_the_command_runs_once_for_each_slot(hosts, python, tmp_path):
 
     stopped = start("a", "trap 'exit 0' TERM; echo stopped >> runs; sleep 600 & wait")
     wait_until(lambda: lines_of(tmp_path / "runs"), "the first run has begun", 60)
-    assert [run("a", "true"), run("a", "true", "--wait=0")] == [0, 75]
+    assert [run("a", "true"), run("a", "true", "--wait=0")] == [75, 75]
     others = [start("a", "echo a >> runs", "--wait=1m") for _ in range(2)]
     stopped.terminate()
     assert [it.wait() for it in (stopped, *others)] == [76, 0, 0]
@@ -152,6 +152,19 @@ def test_the_command_runs_once_for_each_slot(hosts, python, tmp_path):
     assert lines_of(tmp_path / "runs") == ["stopped", "a", "b", "b"]
     with locks.connect(hosts) as cell:
         assert cell.get("/command/done") == b"a b"
+
+
+def test_the_command_outwaits_its_killed_predecessor_in_silence(hosts, python, tmp_path, capfd):
+    def start(script, timeout):
+        lock = ("-m", "ringleader", "lock", "--hosts", hosts, "--timeout", timeout, "--once=a")
+        return python(*lock, "/killed", "--", "sh", "-c", script)
+
+    first = start("echo began >> runs; sleep 600", "3s")
+    wait_until(lambda: lines_of(tmp_path / "runs"), "the first run has begun", 60)
+    assert start("echo early >> runs", "2s").wait() == 75
+    os.killpg(first.pid, signal.SIGKILL)
+    assert start("echo ended >> runs", "20s").wait() == 0
+    assert (lines_of(tmp_path / "runs"), capfd.readouterr()) == (["began", "ended"], ("", ""))
 
 
 def test_a_job_that_was_told_to_stop_is_not_done(hosts):
@@ -223,6 +236,44 @@ def test_a_job_has_its_own_task_and_cannot_erase_its_cancellation(hosts):
 
     task = None
     assert asyncio.run(main()) == (True, "ran", "caller")
+
+
+@pytest.mark.daily
+def test_the_task_of_a_job_ends_before_its_lock_is_released(hosts):
+    async def main():
+        began, seen = asyncio.Event(), []
+
+        async def job(slot, held):
+            began.set()
+            try:
+                await asyncio.sleep(60)
+            finally:
+                await asyncio.sleep(0.02)
+                seen.append((asyncio.current_task() is caller, len(await cell.contenders("/task"))))
+
+        async with aio.connect(hosts) as cell:
+            caller = asyncio.create_task(cell.once("/task", "a", job))
+            await began.wait()
+            caller.cancel()
+            await asyncio.wait([caller])
+            return seen, caller.cancelled(), await cell.children("/task")
+
+    assert asyncio.run(main()) == ([(False, 1)], True, [])
+
+
+@pytest.mark.daily
+def test_a_plain_function_may_start_the_tasks_of_a_job(hosts):
+    sent = []
+
+    async def send(region):
+        await asyncio.sleep(0.01)
+        sent.append(region)
+
+    async def main():
+        async with aio.connect(hosts) as cell:
+            return await cell.once("/tasks", "a", lambda *_: asyncio.gather(send(1), send(2)))
+
+    assert (asyncio.run(main()), sent) == ("ran", [1, 2])
 
 
 @pytest.mark.daily
