@@ -413,20 +413,38 @@ def test_an_async_block_whose_lock_was_lost_raises(hosts: str, path: str) -> Non
         asyncio.run(main())
 
 
-def test_zookeeper_removes_the_paths_of_locks_unless_they_have_data(
+def test_zookeeper_removes_the_paths_of_locks_unless_others_have_used_them(
     zookeeper: str, path: str
 ) -> None:
     with locks.connect(zookeeper) as other:
         with locks.connect(zookeeper, timeout=2) as cell:
-            for name in ("written", "replaced", "busy", "empty/below"):
+            for name in ("written", "replaced", "busy", "shared", "empty/below", "empty/below"):
                 cell.lock(f"{path}/{name}").release()
             other.set(f"{path}/written", b"paid")
             other.delete(f"{path}/replaced")
             other.create(f"{path}/replaced", b"new")
-            with other.lock(f"{path}/busy"):
+            other.lock(f"{path}/shared").release()
+            with cell.lock(f"{path}/busy"):
                 wait_until(lambda: "empty" not in other.children(path), "it is removed")
             cell.lock(f"{path}/last").release()
-        assert other.children(path) == ["replaced", "written"]
+        assert other.children(path) == ["replaced", "shared", "written"]
+
+
+def test_on_zookeeper_a_refusal_names_the_znode_and_the_cure(zookeeper: str, path: str) -> None:
+    def refusal(lock: str, **login: Any) -> str:
+        with locks.connect(zookeeper, **login) as cell, pytest.raises(errors.AccessDenied) as found:
+            cell.once(lock, "b", lambda *_: None)
+        return str(found.value)
+
+    with locks.connect(zookeeper, user="shop", password="old") as shop:
+        shop.once(f"{path}/report", "a", lambda *_: None)
+    said = refusal(f"{path}/invoices/eu", user="billing", password="secret")
+    assert f"the ACL of {path} forbids this" in said
+    assert f"`setAcl {path} ENTRIES,digest:billing:HASH:cdrwa`" in said
+    digest = base64.b64encode(hashlib.sha1(b"billing:secret").digest()).decode()
+    assert ("secret" in said, digest in said) == (False, False)
+    assert f"setAcl {path}/report/done " in refusal(f"{path}/report", user="shop", password="new")
+    assert f"`setAcl {path} ENTRIES,world:anyone:cdrwa`" in refusal(f"{path}/open")
 
 
 def test_on_zookeeper_the_znodes_of_a_login_are_closed_unless_it_shares_them(
