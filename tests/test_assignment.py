@@ -21,9 +21,9 @@ from ringleader.live._assignment import EMPTY, Assignment, Retry
 from ringleader.live._fleet import Members, decode, encode
 from ringleader.live._planner import UNPROVEN_MAX, Planner, Progress
 
-SAMPLE, WITH_TRIALS = (
+SAMPLE, WITH_TRIALS, WITH_SLOW_LOADS = (
     (Path(__file__).parent / f"vectors/assignment-{name}.json").read_bytes().strip()
-    for name in ("1", "1-trials")
+    for name in ("1", "1-trials", "1-slow-loads")
 )
 TIMEOUT_S, TICK_S, THREADS = 10, 0.5, 16
 OUTAGE_S = 4 * TIMEOUT_S
@@ -36,12 +36,12 @@ class Worker:
         self.name, self.outcome, self.load_s = name, outcome, load_s
         self.planner = Planner(name, TIMEOUT_S, is_successor=is_successor)
         self.served, self.loading, self.failed, self.retry_s = set(), {}, {}, {}
-        self.releases, self.threads = True, UNPROVEN_MAX
+        self.releases, self.has_gained = True, False
 
     def progress(self, now_s):
         overdue = sum(began_s + TIMEOUT_S <= now_s for began_s in self.loading.values())
         served, loading = frozenset(self.served), frozenset(self.loading)
-        return Progress(served, loading, self.failed.copy(), overdue >= THREADS)
+        return Progress(served, loading, self.failed.copy(), overdue)
 
 
 class Model:
@@ -126,7 +126,7 @@ class Model:
             if outcome == "loads":
                 worker.served.add(partition)
                 worker.failed.pop(partition, None)
-                worker.threads = THREADS
+                worker.has_gained = True
             elif outcome == "fails":
                 worker.failed.setdefault(partition, self.now_s)
                 worker.retry_s[partition] = self.now_s + 1
@@ -139,8 +139,9 @@ class Model:
             if worker.releases:
                 del self.holders[partition]
         worker.failed = {each: at_s for each, at_s in worker.failed.items() if each in wanted}
+        threads = THREADS if worker.has_gained else min(worker.planner.first_loads_max, THREADS)
         for partition in wanted:
-            is_free = partition not in self.holders and len(worker.loading) < worker.threads
+            is_free = partition not in self.holders and len(worker.loading) < threads
             if is_free and worker.retry_s.get(partition, 0) <= self.now_s:
                 self.holders[partition], worker.loading[partition] = worker, self.now_s
                 self.gains.append((worker.name, partition))
@@ -173,6 +174,8 @@ def test_the_sample_of_the_format_opens_and_is_written_alike():
     assert (decode(SAMPLE, 6), encode(expected)) == (expected, SAMPLE)
     expected = expected._replace(trials=frozenset({4}), restarted=frozenset({"us-1"}))
     assert (decode(WITH_TRIALS, 6), encode(expected)) == (expected, WITH_TRIALS)
+    expected = expected._replace(slow_loads={"eu-1": 45})
+    assert (decode(WITH_SLOW_LOADS, 6), encode(expected)) == (expected, WITH_SLOW_LOADS)
 
 
 def test_all_releases_repair_the_sample_alike():
@@ -193,7 +196,7 @@ def test_damaged_bytes_are_refused_or_open_whole(seed):
     chooser, opened = random.Random(seed), 0
     values = [None, True, -1, 6, 0.0, 2**70, "", "eu-1", [], [[]], {}, [1], {"a": 1}, [4, "a", 0]]
     for _ in range(1000):
-        parent = fields = json.loads(WITH_TRIALS)
+        parent = fields = json.loads(WITH_SLOW_LOADS)
         while True:
             key = chooser.choice([*parent] if isinstance(parent, dict) else range(len(parent)))
             if not isinstance(parent[key], dict | list) or chooser.random() < 0.3:
@@ -348,7 +351,46 @@ def test_a_restart_loop_keeps_at_most_two_partitions_out(fleet, sickness, keeps_
 
 def test_a_successor_whose_handlers_hang_keeps_two_partitions(fleet):
     fleet.start("w3", outcome="hangs")
-    assert fleet.run(TIMEOUT_S + 5) == [0, 20, 21, 21]
+    assert fleet.run(2 * TIMEOUT_S + 5) == [0, 20, 21, 21]
+    assert fleet.run(20 * TIMEOUT_S) == [0, 20, 21, 21]
+
+
+@pytest.mark.parametrize("hanging", [2, 5])
+def test_first_loads_that_hang_keep_a_lone_worker_from_no_other_partition(seed, hanging):
+    model = Model(64, seed)
+    model.start("lone", outcome=lambda partition: "hangs" if partition < hanging else "loads")
+    assert model.run((hanging - 1) * 2 * TIMEOUT_S + 8) == [64 - hanging]
+
+
+def test_a_worker_whose_first_loads_hang_serves_when_the_others_are_gone(seed):
+    model = Model(64, seed)
+    model.start(*names(2))
+    model.run(10)
+    hanging = model.stored.shares["w1"][:2]
+    model.start("w1", outcome=lambda partition: "hangs" if partition in hanging else "loads")
+    assert model.run(3 * TIMEOUT_S) == [0, 62]
+    model.kill("w0")
+    assert model.run(5) == [62]
+
+
+@pytest.mark.parametrize(("earlier_s", "load_s"), [(0, 12), (12, 12), (45, 45), (30, 55)])
+def test_a_restart_with_slow_loads_loads_each_partition_once(seed, earlier_s, load_s):
+    """A share of 32 needs three rounds: two first loads, and then 16 and 14."""
+    model = Model(64, seed)
+    model.start(*names(2), load_s=earlier_s)
+    assert model.run(10 + 8 * earlier_s) == [32, 32]
+    model.start("w1", load_s=load_s)
+    assert (model.run(3 * load_s + 3), model.releases) == ([32, 32], [])
+    assert [name for name, _ in model.gains] == ["w1"] * 32
+
+
+def test_a_load_of_an_hour_delays_the_verdict_on_a_successor_by_minutes_at_most(fleet):
+    fleet.start("w3", load_s=TIMEOUT_S + 2)
+    fleet.run(4 * TIMEOUT_S)
+    assert fleet.stored.slow_loads == {"w3": TIMEOUT_S + 2}
+    fleet.start("w3", outcome="hangs")
+    fleet.stored = fleet.stored._replace(slow_loads={"w3": 3600})
+    assert fleet.run(31 * TIMEOUT_S) == [0, 20, 21, 21]
 
 
 def test_restarts_of_a_healthy_worker_move_nothing(fleet):

@@ -232,6 +232,14 @@ def test_a_first_worker_that_hangs_keeps_two_partitions(workers):
 
 
 @pytest.mark.ci("ours")
+def test_a_lone_worker_whose_first_loads_hang_serves_the_rest(workers):
+    may_end = threading.Event()
+    a = workers.start("a", on_gain=lambda number, _: number < 2 and may_end.wait(), timeout=SHORT_S)
+    workers.callback(may_end.set)
+    owns(a, range(2, 16))
+
+
+@pytest.mark.ci("ours")
 def test_a_successor_that_hangs_keeps_two_partitions(workers):
     have([a := workers.start("a"), workers.start("b")], 8, 8)
     may_end = threading.Event()
