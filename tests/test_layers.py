@@ -71,7 +71,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "storage": {"kernels", "hashing", "consensus"},
     "locks": set(),
     "compat": {"forks", "kernels", "keys", "hashing", "placement"},
-    "live": {"forks", "keys", "hashing", "placement", "locks"},
+    "live": {"forks", "kernels", "keys", "hashing", "placement", "locks"},
     **{name: {*UNDER_RUNTIME, *RUNTIME[:at]} for at, name in enumerate(RUNTIME)},
     "runtime": ALL_RUNTIME,
     "services": set(),
