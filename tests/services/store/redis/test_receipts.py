@@ -11,6 +11,7 @@ from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups.routing import CallbackWaiter
 from ringleader.runtime.host import SYSTEM
 from ringleader.services.store.redis.peer_watch import PeerWatch
+from ringleader.services.store.redis.presence import DELIVERIES
 from ringleader.services.store.redis.receipts import Receipts
 from ringleader.services.store.redis.redelivery import Redelivery
 
@@ -35,48 +36,95 @@ def test_a_heartbeat_before_the_record_of_a_job_confirms_nothing(outcome: Reply)
     assert receipts.has_moved_on(receipt)
 
 
+class Popper:
+    """One client of a node, which has no other node until a test sets the time of a failure."""
+
+    def __init__(self, blocks: bool = False, progress: object = None) -> None:
+        self.now_s = 0.0
+        router = Mock(clock=Mock(now_s=lambda: self.now_s))
+        self.watch = PeerWatch(router, None, Mock())
+        host = Mock(random_bytes=bytes, progress_of=lambda transport: progress)
+        self.redelivery = Redelivery(router, router.clock, host, self.watch)
+        self.client = Mock(receipts=None, database=1, host="a", blocker=blocks or None)
+
+    def ask(self) -> None:
+        """Send a pop that gets nothing, or whose attempt is yet to come."""
+        self.redelivery.note_pop(self.client)
+
+    def get(self, pop: bytes = b"LPOP") -> None:
+        *_, waiter = self.redelivery.wrap(self.client, 1, [pop, b"q"], 0, CallbackWaiter(ignore))
+        waiter.resolve(b"job")
+        self.client.receipts.will_write(Mock(get_write_buffer_size=lambda: 0), 9, 1)
+
+    def verdict(self, now_s: float) -> bool | None:
+        self.now_s = now_s
+        (delivery,) = self.redelivery.unsettled[0].open.values()
+        return self.redelivery._verdict(delivery, committed_s=now_s, heard_s=now_s)
+
+
 @pytest.mark.parametrize("has_heartbeat", [False, True])
 @pytest.mark.parametrize(("pop", "confirmed_s"), [(b"LPOP", 1), (b"LMOVE", 3), (b"blmove", 3)])
 def test_a_move_leaves_its_worker_time_to_fork(pop, confirmed_s, has_heartbeat):
     """RQ records its job on the child's connection, while that of the move is quiet."""
-    now_s = 0
-    router = Mock(clock=Mock(now_s=lambda: now_s))
-    watch = PeerWatch(router, None, Mock())
-    redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), watch)
-    receipts = Receipts(Mock(progress_of=lambda transport: None), lambda: now_s)
-    client = Mock(receipts=receipts, database=1, blocker=None)
-    *_, waiter = redelivery.wrap(client, 1, [pop, b"queue"], 0, CallbackWaiter(ignore))
-    waiter.resolve(b"job")
-    receipts.will_write(Mock(get_write_buffer_size=lambda: 0), 9, 1)
+    (worker := Popper()).get(pop)
     if has_heartbeat:
-        receipts.following_write(CallbackWaiter(ignore)).resolve(1)
-    (delivery,) = redelivery.unsettled[0].open.values()
-    for now_s in range(confirmed_s + 1):
-        verdict = redelivery._verdict(delivery, committed_s=now_s, heard_s=now_s)
-        assert verdict is (True if now_s == confirmed_s else None)
+        worker.client.receipts.following_write(CallbackWaiter(ignore)).resolve(1)
+    assert [*map(worker.verdict, range(confirmed_s + 1))] == [None] * confirmed_s + [True]
 
 
 @pytest.mark.parametrize(
-    ("blocks", "host", "closed_s", "returns"),
-    [(True, "a", 1, True), (False, "a", 1, False), (True, "b", 1, False), (True, "a", 0, False)],
+    ("blocks", "asked_count", "host", "closed_s", "returns"),
+    [
+        (True, 2, "a", 1, True),
+        (True, 1, "a", 1, False),
+        (False, 2, "a", 1, False),
+        (True, 2, "b", 1, False),
+        (True, 2, "a", 0, False),
+    ],
 )
 def test_an_unanswered_command_returns_only_what_its_own_worker_may_have_dropped(
-    blocks, host, closed_s, returns
+    blocks, asked_count, host, closed_s, returns
 ):
-    now_s = 0
-    router = Mock(clock=Mock(now_s=lambda: now_s))
-    watch = PeerWatch(router, None, Mock())
-    redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), watch)
-    receipts = Receipts(Mock(progress_of=lambda transport: None), lambda: now_s)
-    client = Mock(receipts=receipts, database=1, host="a", blocker=blocks or None)
-    redelivery.wrap(client, 1, [b"LPOP", b"queue"], 0, CallbackWaiter(ignore))[-1].resolve(b"job")
-    receipts.will_write(Mock(get_write_buffer_size=lambda: 0), 9, 1)
-    now_s = closed_s
-    receipts.end()
-    now_s = 1
-    watch.note_failure(1, host)
-    (delivery,) = redelivery.unsettled[0].open.values()
-    assert redelivery._verdict(delivery, committed_s=1, heard_s=1) is not returns
+    worker = Popper(blocks)
+    for _ in range(asked_count):
+        worker.ask()
+    worker.get()
+    worker.now_s = closed_s
+    worker.client.receipts.end()
+    worker.now_s = 1
+    worker.watch.note_failure(1, host)
+    assert worker.verdict(1) is not returns
+
+
+@pytest.mark.parametrize(
+    ("pop", "asked_s", "failed_s", "returns"),
+    [
+        pytest.param(b"BLPOP", [0, 1], 9, True, id="a worker"),
+        pytest.param(b"BLPOP", [0, 1], 10.2, True, id="a worker, before the failure"),
+        pytest.param(b"LMOVE", [0, 1], 9, True, id="a worker that moves"),
+        pytest.param(b"BLPOP", [0, 1], 3, False, id="a worker, long after the failure"),
+        pytest.param(b"BLPOP", [0], 9, False, id="its first pop"),
+        pytest.param(b"BLPOP", [0, 9.5], 9, False, id="its second pop follows the failure"),
+        pytest.param(b"LPOP", [0, 1], 9, False, id="it neither blocks nor moves"),
+    ],
+)
+def test_the_failure_of_another_node_returns_only_the_element_of_a_worker(
+    pop, asked_s, failed_s, returns
+):
+    worker = Popper(blocks=pop.startswith(b"B"))
+    for worker.now_s in asked_s:
+        worker.ask()
+    worker.now_s = 10
+    worker.get(pop)
+    worker.client.receipts.end()
+    worker.watch.failed_s = failed_s
+    assert worker.verdict(13) is not returns
+
+
+def test_a_node_without_clients_lists_the_databases_for_the_nodes_of_level_11():
+    presence = Mock()
+    PeerWatch(Mock(clock=Mock(now_s=lambda: 0)), None, presence).sweep([3])
+    presence.set.assert_called_once_with(DELIVERIES, b"3", 1)
 
 
 def test_the_nodes_are_watched_until_the_last_delivery_is_settled():

@@ -284,7 +284,7 @@ MUTANTS = {
         "if not receipts.has_arrived(receipt):\n            return True\n        if False:", FAULTS,
         RedeliveryScenario),
     "failure-of-another-node-is-ignored": Mutant(
-        "17", PeerWatch.poll, "self.failed_s[database] = now_s", "pass", FAULTS, Recording),
+        "17", PeerWatch.poll, "self.failed_s = now_s", "pass", FAULTS, Recording),
     "silent-node-is-not-awaited": Mutant(
         "17", Redelivery._verdict, "min(committed_s, heard_s)", "committed_s",
         FAULTS, RecordingCutOff),
