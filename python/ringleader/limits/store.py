@@ -133,7 +133,7 @@ CONFIRM_PERIOD_S: Final = 0.1
 CONFIRM_NEARLY_FULL_PERIOD_S: Final = 0.02
 #: A move gets this much more than the first of those times.
 CONFIRM_MOVE_EXTRA_S: Final = 2.5
-#: A reset within this time of a pop counts as the acknowledgement of its reply.
+#: A reset within this time of the reply to a pop counts as the acknowledgement of that reply.
 CONFIRM_RESET_S_MAX: Final = 2.0
 #: A node may hear of a client's failed command this much later than it sees that client close.
 CONFIRM_NOTICE_S: Final = 0.25

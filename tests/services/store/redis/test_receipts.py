@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+import sys
 from unittest.mock import Mock
 
 import pytest
@@ -10,6 +12,7 @@ from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups.routing import CallbackWaiter
 from ringleader.runtime.host import SYSTEM
+from ringleader.runtime.net.listener import keep_alive
 from ringleader.services.store.redis.peer_watch import PeerWatch
 from ringleader.services.store.redis.presence import DELIVERIES
 from ringleader.services.store.redis.receipts import Receipts
@@ -119,6 +122,42 @@ def test_the_failure_of_another_node_returns_only_the_element_of_a_worker(
     worker.client.receipts.end()
     worker.watch.failed_s = failed_s
     assert worker.verdict(13) is not returns
+
+
+@pytest.mark.parametrize(
+    ("error", "unsent_bytes", "closed_s", "has_arrived"),
+    [
+        (ConnectionResetError(), 0, 60.1, True),
+        (ConnectionResetError(), 4, 60.1, False),
+        pytest.param(ConnectionResetError(), 0, 65, False, id="its machine has restarted"),
+        (TimeoutError(), 0, 60.1, False),
+    ],
+)
+def test_a_reset_acknowledges_a_reply_however_long_the_client_has_waited(
+    error, unsent_bytes, closed_s, has_arrived
+):
+    progress = Mock(acknowledged_bytes=lambda: 0, unsent_bytes=lambda: unsent_bytes)
+    progress.sent_bytes.return_value = 0
+    (worker := Popper(blocks=True, progress=progress)).ask()
+    worker.now_s = 60
+    worker.get(b"BLPOP")
+    progress.sent_bytes.return_value, worker.now_s = 9, closed_s
+    worker.client.receipts.transport_closed(error)
+    worker.client.receipts.end()
+    assert worker.verdict(70) is has_arrived
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="Other systems name the options differently.")
+def test_tcp_probes_a_client_only_while_it_waits():
+    def after(is_waiting: bool) -> list[int]:
+        receipts.probe(Mock(get_extra_info={"socket": sock}.get), is_waiting)
+        options = socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT
+        return [sock.getsockopt(socket.IPPROTO_TCP, it) for it in options]
+
+    receipts = Receipts(SYSTEM, lambda: 0)
+    with socket.socket() as sock:
+        keep_alive(sock)
+        assert [*map(after, (False, True, False))] == [[300, 100, 3], [1, 1, 127], [300, 100, 3]]
 
 
 def test_a_node_without_clients_lists_the_databases_for_the_nodes_of_level_11():
