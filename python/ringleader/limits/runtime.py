@@ -215,9 +215,6 @@ CLAIM_PERIOD_S: Final = 0.25
 #: reached no leader for this many election timeouts.
 CUT_OFF_S_MIN: Final = 1.0
 CUT_OFF_TIMEOUTS: Final = 6
-#: On such a node, commands time out earlier by this part of `limits.patience_ms`. Its default is
-#: also redis-py's, which sends a write again unless the error arrives first.
-CUT_OFF_MARGIN: Final = 0.1
 #: A group quiesces after this many election timeouts without a write. At each heartbeat, a node
 #: checks at most QUIESCE_CHECKS_MAX groups for that.
 QUIESCE_TIMEOUTS: Final = 4

@@ -296,8 +296,9 @@ COORDINATOR_BACKOFF_S_MAX: Final = 0.05
 #: Of the transactions that wait on their node for an older one, this many go on when that ends. The
 #: others then wait for the last of these.
 COORDINATOR_WOKEN_MAX: Final = 2**8
-#: At its timeout, a transaction gets this much more time to find out its outcome.
-COORDINATOR_GRACE_S: Final = 0.5
+#: At its timeout, a transaction gets this much more time to find out its outcome. With the
+#: default of `limits.patience_ms`, its error must still come before redis-py's timeout of 5 s.
+COORDINATOR_GRACE_S: Final = 0.25
 #: A commit waits at most this long for the next command of a client, to share its log entry.
 COORDINATOR_DEFER_S: Final = 0.002
 #: A shard gets the report of finished transactions when there are this many, or at the next poll.

@@ -363,13 +363,12 @@ def test_each_request_that_waits_for_a_session_on_a_cut_off_node_gets_its_own_ti
     def wait(part: float) -> None:
         until_s = node.router.clock.now_s() + part * node.router.timeout_s
         while node.router.clock.now_s() < until_s:
-            node.router.hurry(1)
             group.tick(1)
 
     first = node.ask("GETSET", "1k", "v", origin=Origin(0.0))
     wait(0.5)
     second = node.ask("GETSET", "1k", "w", origin=Origin(0.0))
-    wait(0.45)
+    wait(0.55)
     assert (len(first), second) == (1, [])
     wait(0.5)
     assert [it.text.split()[0] for it in first + second] == ["CLUSTERDOWN"] * 2

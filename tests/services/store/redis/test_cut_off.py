@@ -8,6 +8,8 @@ from services.store.redis.nodes import KEYS, Cluster
 from support.resp import encoded
 from support.transaction_group import key
 
+from ringleader.limits import COORDINATOR_GRACE_S, POLL_PERIOD_S
+from ringleader.runtime.config.cluster import Limits
 from ringleader.services.store.redis import cut_off
 from ringleader.services.store.redis.cut_off import CutOffClients
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
@@ -15,21 +17,20 @@ from ringleader.services.store.redis.server import ClientSettings, RedisConnecti
 ASK = "SENTINEL get-master-addr-by-name demo"
 SCRIPT = "EVAL return(redis.call('INCR',KEYS[1])) 1"
 JOBS = key(0, 1).decode()
-#: A command of `Cluster` times out after 100 ticks. Its client would repeat it then.
-STILL_WAITS, BEFORE_ITS_TIMEOUT = 85, 98
+#: A command of `Cluster` times out after 100 ticks. Its client would repeat it after a ninth more.
+STILL_WAITS, BEFORE_ITS_TIMEOUT = 95, 110
 
 
 class Node:
     """The client port of a node, which is cut off from the databases in `lost`."""
 
-    def __init__(self, router, state=None, hurry=None):
+    def __init__(self, router, state=None):
         self.server = RedisServer(ClientSettings(), router, router)
         self.server.loop, self.server.state = FakeLoop(), state or self.server.state
-        self.lost, self.hurried = router.cut_off, []
+        self.lost = router.cut_off
         self.clients = CutOffClients(
             self.lost.__contains__,
             self.server.connections,
-            hurry or self.hurried.append,
             self.server.loop.call_soon,
             lambda event, **fields: None,
         )
@@ -62,6 +63,10 @@ def codes(client):
     return [str(it).split()[0] for it in read(client)]
 
 
+def test_by_default_an_error_comes_before_the_timeout_of_redis_py():
+    assert Limits().patience_ms / 1000 + COORDINATOR_GRACE_S + 2 * POLL_PERIOD_S < 5
+
+
 class TestWhoIsSentAway:
     @pytest.fixture
     def router(self):
@@ -86,7 +91,6 @@ class TestWhoIsSentAway:
         node.lost.add(3)
         node.poll()
         assert [it.closing for it in kept] == [False, True, False]
-        assert node.hurried == [0, 0, 3]
 
     def test_a_write_in_flight_is_answered_also_to_a_client_of_sentinel(self, node, router):
         node.poll()
@@ -99,6 +103,37 @@ class TestWhoIsSentAway:
         router.commit()
         node.turn()
         assert (read(plain), plain.closing, codes(moving)) == ([1], True, ["UNCERTAIN"])
+
+    @pytest.mark.parametrize("uses_sentinel", [False, True])
+    def test_nobody_amid_a_pipeline_whose_writes_may_have_run(self, node, router, uses_sentinel):
+        node.poll()
+        client, rest = node.connect("INCR a"), encoded("INCR", "a")
+        client.connection.uses_sentinel = uses_sentinel
+        client.connection.data_received(rest[:9])
+        node.lost.add(0)
+        node.poll()
+        for data in (rest[9:] + rest[:9], rest[9:]):
+            router.commit()
+            node.turn()
+            assert (client.closing, client.reading) == (False, True)
+            client.connection.data_received(data)
+        router.commit()
+        node.turn()
+        assert (read(client), client.closing) == ([1, 2, 3], True)
+
+    def test_also_a_client_that_always_has_a_write_in_flight(self, node, router):
+        """Otherwise one of node-redis would never follow its balancer to another node."""
+        node.poll()
+        client = node.connect("INCR a")
+        node.lost.add(0)
+        node.poll()
+        router.commit()
+        client.connection.data_received(encoded("INCR", "a"))
+        node.turn()
+        assert not client.reading
+        router.commit()
+        node.turn()
+        assert (read(client), client.closing) == ([1, 2], True)
 
     def test_of_later_clients_only_those_of_sentinel(self, node):
         node.poll()
@@ -134,7 +169,7 @@ class TestWaitingCommands:
         self.cluster = cluster = Cluster()
         opening = "SET X 0", "SET Y 0", "LPOP Z"  # each opens the session with a shard
         assert [cluster.ask(it) for it in opening] == [[b"OK"], [b"OK"], [None]]
-        self.node = Node(FakeRouter(), cluster.states["c"], cluster["c"].router.hurry)
+        self.node = Node(FakeRouter(), cluster.states["c"])
         self.node.poll()
 
     def tick(self, count):
@@ -195,7 +230,7 @@ class TestWaitingCommands:
         (client,) = self.lose_replies("MSET X 1 Y 1")
         self.tick(STILL_WAITS)
         assert not read(client)
-        self.tick(20)  # the coordinator looks twice, 5 ticks apart
+        self.tick(15 + round(100 * COORDINATOR_GRACE_S))  # the coordinator looks every 5 ticks
         assert (codes(client), client.closing) == (["UNCERTAIN"], True)
 
     def test_a_later_write_is_refused_before_its_clients_timeout(self):

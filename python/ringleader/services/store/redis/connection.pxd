@@ -38,7 +38,7 @@ cdef class RedisConnection:
     cdef list _woken
     cdef object _deferred
     cdef bint _is_paused
-    cdef bint _ends_with_reply
+    cdef bint _ends_with_reply, _was_sending
     cdef bint _has_left
     cdef double _read_since_s
     cdef double _served_s
