@@ -185,10 +185,10 @@ FAILBACK_DELAY_S: Final = 5.0
 FAILBACK_SPREAD_S: Final = 11
 #: A client that was closed for that is referred to its datacenter if it asks within this time.
 FAILBACK_REFERRAL_S: Final = 30.0
-#: The last reply of a connection waits this long for more of a pipeline, in a stop and from another
-#: datacenter. If more does come from there, no reply waits for FAILBACK_RETRY_S.
-CLOSE_HOLD_S: Final = 0.05
-FAILBACK_HOLD_S: Final = 0.25
+#: The last reply of a connection waits this long for more of a pipeline, which Nagle's algorithm
+#: can delay by 40 ms and a round trip. If more comes to a node that is not stopping, no reply waits
+#: for FAILBACK_RETRY_S.
+CLOSE_HOLD_S: Final = 0.25
 FAILBACK_RETRY_S: Final = 30.0
 #: A client that goes on sending gets the end of the stream this long after its last replies, and
 #: then CLOSE_LINGER_S_MAX to read them and to close.

@@ -138,6 +138,23 @@ def test_a_stop_cuts_no_pipeline_that_ends_within_its_time():
     run_here(main())
 
 
+@pytest.mark.ci
+def test_a_stop_waits_for_the_second_command_of_a_distant_client():
+    """Nagle's algorithm sends the LPUSH of Sidekiq 40 ms and a round trip after its SADD."""
+
+    async def main():
+        async with serving(drain_s_max=3600) as server, wire(server) as client:
+            await until(lambda: bool(server.connections))
+            [connection] = server.connections.values()
+            connection.close_gracefully().is_stopping = True
+            # The event loop runs its timers in order, however busy the machine is.
+            server.loop.call_later(0.1, connection.data_received, encoded("LPUSH", "q", "job"))
+            connection.data_received(encoded("SADD", "queues", "q"))
+            assert await client.rest() == b":1\r\n:1\r\n"
+
+    run_here(main())
+
+
 def test_a_server_that_has_never_started_can_be_stopped():
     """A node does that when its start fails, and must then report the cause of that failure."""
 
