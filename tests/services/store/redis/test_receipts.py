@@ -46,8 +46,9 @@ class Popper:
         self.now_s = 0.0
         router = Mock(clock=Mock(now_s=lambda: self.now_s))
         self.watch = PeerWatch(router, None, Mock())
+        self.policy = Mock()
         host = Mock(random_bytes=bytes, progress_of=lambda transport: progress)
-        self.redelivery = Redelivery(router, router.clock, host, self.watch)
+        self.redelivery = Redelivery(router, router.clock, host, self.watch, self.policy)
         self.client = Mock(receipts=None, database=1, host="a", blocker=blocks or None)
 
     def ask(self) -> None:
@@ -160,6 +161,14 @@ def test_tcp_probes_a_client_only_while_it_waits():
         assert [*map(after, (False, True, False))] == [[300, 100, 3], [1, 1, 127], [300, 100, 3]]
 
 
+@pytest.mark.parametrize("database", [0, 1])
+def test_a_pop_in_database_0_stands_in_the_way_of_a_split_even_if_it_gets_nothing(database):
+    worker = Popper(blocks=True)
+    worker.client.database = database
+    worker.ask()
+    assert worker.policy.rely.called == (not database)
+
+
 def test_a_node_without_clients_lists_the_databases_for_the_nodes_of_level_11():
     presence = Mock()
     PeerWatch(Mock(clock=Mock(now_s=lambda: 0)), None, presence).sweep([3])
@@ -168,7 +177,7 @@ def test_a_node_without_clients_lists_the_databases_for_the_nodes_of_level_11():
 
 def test_the_nodes_are_watched_until_the_last_delivery_is_settled():
     router, watch = Mock(clock=Mock(now_s=lambda: 0)), Mock()
-    redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), watch)
+    redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), watch, Mock())
     client = Mock(receipts=None, database=0, blocker=None)
     redelivery.wrap(client, 1, [b"LPOP", b"queue"], 0, CallbackWaiter(ignore))[-1].resolve(b"job")
     assert not redelivery.databases  # as after the request for a split
@@ -179,7 +188,7 @@ def test_the_nodes_are_watched_until_the_last_delivery_is_settled():
 @pytest.mark.parametrize(("nearly_full", "due_s"), [({1}, 0.1), ({0}, 0.02)])
 def test_deliveries_are_settled_sooner_while_they_take_the_room_of_workers(nearly_full, due_s):
     router = Mock(clock=Mock(now_s=lambda: 0), nearly_full=nearly_full)
-    redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), Mock())
+    redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), Mock(), Mock())
     client = Mock(receipts=None, database=0, blocker=None)
     redelivery.wrap(client, 1, [b"LPOP", b"queue"], 0, CallbackWaiter(ignore))[-1].resolve(b"job")
     next(router.scheduler.add.call_args.args[0])
