@@ -216,7 +216,7 @@ def test_a_pipeline_takes_no_short_cut() -> None:
 def test_the_fast_path_obeys_the_current_rules() -> None:
     server = Server()
     ann = server.user("~a* %R~r* ~*z +@all db=0")
-    assert ann.session.is_plain
+    assert ann.session.is_plain()
     ann.session.receive(b"SET a 1\r\nset xz 2\r\n")
     ann.session.receive(b"SET a 3\r\nSET r 1\r\nINCR a\r\n")
     assert ann.read() + ann.commit() == [b"OK", b"OK", b"OK", NO_KEY, 4]

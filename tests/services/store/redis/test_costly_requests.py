@@ -203,7 +203,7 @@ def test_long_replies_are_the_same_through_any_node(
             for shard in node.shards:
                 shard.machine.apply = partial(in_steps, shard.machine)
         client = Client(group, name)
-        client.session.protocol = protocol
+        client.session.options.protocol = protocol
         client.ask(["MSET", *PAIRS], ["HSET", "{t}h", *PAIRS])
         got = client.ask(["MULTI"], *commands, ["EXEC"], ["SET", "{t}x", "1"], *commands)
         assert not group["a"].router.relay.exported

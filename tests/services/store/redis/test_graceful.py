@@ -101,7 +101,9 @@ def test_a_stop_amid_a_bulk_load_answers_every_executed_write(is_graceful):
             loads = asyncio.gather(*[load(server, "events") for _ in range(80)])
             await until(lambda: len(server.connections) == 80 and stored_count(b"events"))
             muted = asyncio.create_task(load(server, "muted", encoded("CLIENT", "REPLY", "OFF")))
-            await until(lambda: not all(it.replying for it in server.state.sessions.values()))
+            await until(
+                lambda: not all(it.options.replying for it in server.state.sessions.values())
+            )
             await server.drain(is_graceful)
         router.commit()
         assert sum(await loads) == stored_count(b"events") < 80 * 14

@@ -83,7 +83,7 @@ def as_map(reply: Any) -> Any:
 def test_a_hash_is_read_at_its_place_in_a_pipeline(name: str, protocol: int) -> None:
     group = cluster()
     client = Client(group, name, output_bytes_max=2**20)
-    client.session.protocol = protocol
+    client.session.options.protocol = protocol
     lines = ("HGETALL h", "MULTI", "HKEYS h", "DEL h", "EXEC", "HLEN h")
     got = client.ask(["HSET", "h", *PAIRS], *map(str.split, lines))
     assert isinstance(got[1], dict) == (protocol == 3)

@@ -746,7 +746,7 @@ class TestEnds:
                 await until(lambda: bool(server.connections))
                 [connection] = server.connections.values()
                 assert connection.session is not None
-                connection.session.watches_in_flight = 1
+                connection.session.watches.in_flight_count = 1
                 await client.send(encoded("UNWATCH"))
                 assert await client.rest() == b""
                 assert server.state.failed_connections == 1

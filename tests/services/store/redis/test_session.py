@@ -495,7 +495,7 @@ class TestTransactions:
         assert [*map(talk.line, (*end.split(";"), *lines))][-2:] == [[b"OK"], b"1"]
 
     def test_what_waits_for_nothing_is_a_fault(self, talk: Talk) -> None:
-        talk.session.watches_in_flight = 1
+        talk.session.watches.in_flight_count = 1
         with pytest.raises(MisuseError, match="waits for earlier commands"):
             talk.send("UNWATCH")
 

@@ -60,7 +60,7 @@ class TestTransactions:
         inside = "CLIENT SETNAME n;AUTH default x;WAIT 9 0;CLUSTER KEYSLOT b;SCAN x;SELECT 0"
         *done, scan, hello = piped(talk, f"MULTI;{inside};SCAN 0;HELLO 3;EXEC")[-1]
         assert done == [b"OK", b"OK", 0, 3300, "ERR invalid cursor", b"OK"]
-        assert (scan[1], hello[b"proto"], talk.session.name) == ([], 3, b"n")
+        assert (scan[1], hello[b"proto"], talk.session.options.name) == ([], 3, b"n")
 
     def test_a_broken_watch_stops_all(self, talk: Talk) -> None:
         text = "WATCH b;MSET a 1 b 1;MULTI;FLUSHALL;CLIENT SETNAME n;EXEC;DBSIZE;CLIENT GETNAME"

@@ -21,6 +21,7 @@ from ringleader.limits import (
     SLOWLOG_SECONDS,
 )
 from ringleader.runtime.base.replies import Reply
+from ringleader.services.store.redis.options import ClientOptions
 
 #: The commands whose arguments may hold a password. So may unknown ones, which are never logged.
 _SECRET: Final = frozenset((b"ACL", b"AUTH", b"HELLO", b"CONFIG", b"COMMAND"))
@@ -30,7 +31,7 @@ class CommandSender(Protocol):
     """The part of a `RedisSession` by which SLOWLOG identifies the sender of a command."""
 
     address: str
-    name: bytes
+    options: ClientOptions
     is_authenticated: bool
 
 
@@ -95,7 +96,7 @@ class CommandStats:
         if len(args) > SLOWLOG_ARGUMENTS:
             shown[-1] = b"... (%d more arguments)" % (len(args) - SLOWLOG_ARGUMENTS + 1)
         now_s, took_us = int(self._wall_s()), int(seconds * 1e6)
-        who = client.address.encode(), client.name
+        who = client.address.encode(), client.options.name
         self.slow.appendleft([self._slow_count, now_s, took_us, shown, *who])
         self._slow_count += 1
 
