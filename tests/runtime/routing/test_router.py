@@ -1031,7 +1031,7 @@ def test_a_session_that_is_closed_waits_for_nothing(group: NodeGroup) -> None:
     session.receive(b"SET k v\r\n")
     group.settle()
     session.drain()
-    assert session.take() == b"+OK\r\n"
+    assert session.output.take() == b"+OK\r\n"
     watchers = group["a"].router.follower_watchers
     session.receive(b"WAIT 9 0\r\n")
     assert len(session.state.replication_waits.pending) == len(watchers) == 1

@@ -126,7 +126,7 @@ def test_a_write_waits_for_the_shared_get_before_it(group):
     for _ in range(2):
         group.settle()
         session.drain()
-    assert session.take() == b"$%d\r\n%b\r\n+OK\r\n" % (len(long), long)
+    assert session.output.take() == b"$%d\r\n%b\r\n+OK\r\n" % (len(long), long)
 
 
 def test_commands_behind_a_get_wait_for_one_timeout_only(group):
@@ -140,7 +140,7 @@ def test_commands_behind_a_get_wait_for_one_timeout_only(group):
     assert group["b"].router.parked == 3
     group.tick(1100)
     woken.pop().drain()
-    assert session.take().count(b"-CLUSTERDOWN") == 3
+    assert session.output.take().count(b"-CLUSTERDOWN") == 3
 
 
 def test_a_response_has_a_bounded_size(group):

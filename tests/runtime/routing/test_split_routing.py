@@ -50,7 +50,7 @@ class Client:
         out = b""
         for _ in range(1000):
             self.session.drain()
-            out += self.session.take()
+            out += self.session.output.take()
             if not self.session.unanswered_count:
                 return " ".join(out.decode().split())
             self.group.tick()

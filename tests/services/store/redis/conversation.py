@@ -60,7 +60,7 @@ class Talk:
 
     def read(self) -> list[Any]:
         """The replies that are there by now."""
-        return replies_in(self.session.take())
+        return replies_in(self.session.output.take())
 
     def commit(self) -> list[Any]:
         """Let the router execute what it has, until nothing more comes; the replies."""
@@ -73,7 +73,7 @@ class Talk:
                 session.drain()
             if self.session.can_resume():
                 self.session.resume()
-            data += self.session.take()
+            data += self.session.output.take()
         return replies_in(data)
 
     def ask(self, *args: bytes | str | int) -> Any:

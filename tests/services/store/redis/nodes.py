@@ -40,7 +40,7 @@ class Cluster(TransactionGroup):
                 state.blocking.tick()
             for client in self.clients:
                 client.session.drain()
-                client.data += client.session.take()
+                client.data += client.session.output.take()
             super().tick()
 
     def ask(self, lines: str, node: str = "c") -> list[Any]:
@@ -67,7 +67,7 @@ class Client:
     def take(self) -> bytes:
         """Wait for the replies to all that was sent, and return their bytes."""
         self.cluster.until(lambda: not self.session.unanswered_count, 2000)
-        data, self.data = self.data + self.session.take(), b""
+        data, self.data = self.data + self.session.output.take(), b""
         return data
 
     def replies(self) -> list[Any]:

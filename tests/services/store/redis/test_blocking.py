@@ -46,7 +46,7 @@ class Cluster:
                 state.blocking.tick()
             for client in self.clients:
                 client.session.drain()
-                client.data += client.session.take()
+                client.data += client.session.output.take()
 
     def pass_s(self, seconds: float) -> None:
         for _ in range(round(seconds * 20)):
@@ -327,7 +327,10 @@ def test_a_transaction_does_not_wait() -> None:
     talk.line("RPUSH q x")
     talk.line("BRPOP q 0")
     talk.send("EXEC")
-    assert talk.session.take() == b"*5\r\n*-1\r\n$-1\r\n*-1\r\n:1\r\n*2\r\n$1\r\nq\r\n$1\r\nx\r\n"
+    assert (
+        talk.session.output.take()
+        == b"*5\r\n*-1\r\n$-1\r\n*-1\r\n:1\r\n*2\r\n$1\r\nq\r\n$1\r\nx\r\n"
+    )
 
 
 @pytest.mark.parametrize(

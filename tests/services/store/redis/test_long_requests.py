@@ -55,10 +55,10 @@ class Client:
         self.turn()
 
     def turn(self) -> None:
-        self.writes.append(self.session.take())
+        self.writes.append(self.session.output.take())
         self.group.tick()
         self.session.drain()
-        self.writes.append(self.session.take())
+        self.writes.append(self.session.output.take())
 
     def rest(self) -> bytes:
         for _ in range(500):
@@ -206,7 +206,7 @@ def test_the_streams_of_a_pipeline_share_round_trips_but_wait_for_their_reader()
         group.settle()
         while client.session.can_resume():
             client.session.drain()
-            client.writes.append(client.session.take())
+            client.writes.append(client.session.output.take())
     assert [len(each) for each in replies_in(b"".join(client.writes))] == [1100] * 100
 
 

@@ -64,7 +64,7 @@ def test_random_commands_get_the_bytes_of_redis(tmp_path: Path, protocol: int) -
             for _ in range(4):
                 first.router.commit()
                 talks[who].session.drain()
-                ours += talks[who].session.take()
+                ours += talks[who].session.output.take()
             return ours, theirs
 
         line = "RESET"
@@ -133,12 +133,12 @@ def test_a_message_passes_commands_in_flight_but_splits_no_reply() -> None:
     talk.send("GET", "k")
     publisher.router.commit()
     talk.session.drain()
-    data = talk.session.take()
+    data = talk.session.output.take()
     assert 0 < len(data) < len(value)
     publisher.state.pubsub.publish(b"c", b"2")
     for _ in range(9):
         talk.session.drain()
-        data += talk.session.take()
+        data += talk.session.output.take()
     assert data == b"$%d\r\n%b\r\n>%b" % (len(value), value, encoded("message", "c", "2")[1:])
 
 
@@ -149,7 +149,7 @@ def test_a_subscriber_that_does_not_read_is_closed() -> None:
     counts = []
     for _ in range(20):
         counts.append(publisher.ask("PUBLISH", "c", bytes(limits.PUBSUB_UNREAD_BYTES_MAX // 16)))
-        assert stuck.session.take() == b""
+        assert stuck.session.output.take() == b""
         assert len(reading.read()) == 1
     assert counts == [2] * 17 + [1] * 3
     assert stuck.session.is_finished
@@ -164,7 +164,7 @@ def test_held_messages_precede_later_replies() -> None:
     talk.session.set_blocked_output(False)
     talk.session.resume()
     assert messages(talk) == [b"1", b"2"]
-    assert talk.session.pushed_bytes == 0
+    assert talk.session.output.pushed_bytes == 0
 
 
 def test_many_subscribers_are_served_over_several_turns_in_order() -> None:
@@ -176,7 +176,7 @@ def test_many_subscribers_are_served_over_several_turns_in_order() -> None:
     publisher.state.pubsub.call_soon = turns.append
     publisher.send("PUBLISH", "c", "1")
     publisher.state.pubsub.publish(b"c", b"2")
-    assert 0 < sum(talk.session.has_output() for talk in talks) < 300
+    assert 0 < sum(talk.session.output.has_bytes() for talk in talks) < 300
     assert publisher.commit() == []
     talks.pop().session.close()
     while turns:

@@ -70,7 +70,7 @@ def test_the_master_is_the_node_that_was_asked(talk: Talk) -> None:
 
 def test_wrong_names_and_changes_are_refused(talk: Talk) -> None:
     talk.send("SENTINEL", "get-master-addr-by-name", "mymaster")
-    assert talk.session.take() == b"*-1\r\n"
+    assert talk.session.output.take() == b"*-1\r\n"
     for word in ("MASTER", "REPLICAS", "SENTINELS", "CKQUORUM"):
         assert talk.line(f"SENTINEL {word} mymaster").endswith("use one of 'demo', 'demo-eu'")
     assert "use `ringleader cluster`" in talk.line("SENTINEL FAILOVER demo")

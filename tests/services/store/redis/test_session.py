@@ -111,7 +111,7 @@ class TestOrder:
         for _ in range(4):
             talk.router.commit()
             talk.session.drain()
-            data += talk.session.take()
+            data += talk.session.output.take()
         assert not talk.session.is_full
         assert data.startswith(b":1\r\n*2\r\n$1\r\nf\r\n$1\r\nv\r\n%8\r\n")
         assert data.endswith(b"%1\r\n$1\r\nf\r\n$1\r\nv\r\n")
@@ -158,7 +158,7 @@ class TestOrder:
         turns = 0
         count = 0
         while True:
-            data = talk.session.take()
+            data = talk.session.output.take()
             assert len(data) < 1_200_000
             count += len(replies_in(data))
             if not talk.session.can_resume():
@@ -211,7 +211,7 @@ class TestOrder:
         for args in commands:
             one_by_one.send(*args)
             one_by_one.session.drain()
-            expected += one_by_one.session.take()
+            expected += one_by_one.session.output.take()
         stream = b"".join(encoded(*args) for args in commands)
         cuts = data.draw(st.lists(st.integers(0, len(stream)), max_size=6).map(sorted))
         router = FakeRouter(deferred=True)
@@ -219,15 +219,15 @@ class TestOrder:
         answered = b""
         for first, last in zip([0, *cuts], [*cuts, len(stream)], strict=True):
             talk.session.receive(stream[first:last])
-            answered += talk.session.take()
+            answered += talk.session.output.take()
             if data.draw(st.booleans()):
                 router.commit()
                 talk.session.drain()
-                answered += talk.session.take()
+                answered += talk.session.output.take()
         for _ in range(2 * len(commands) + 1):
             router.commit()
             talk.session.drain()
-            answered += talk.session.take()
+            answered += talk.session.output.take()
         assert answered == expected
         assert not talk.session.unanswered_count
 
@@ -360,7 +360,7 @@ class TestNames:
     def test_a_name_that_is_no_text(self) -> None:
         talk = Talk()
         talk.send(b"\xff\r\n\0")
-        assert talk.session.take() == (
+        assert talk.session.output.take() == (
             b"-ERR unknown command '\xff  \0', with args beginning with: \r\n"
         )
 
@@ -975,7 +975,7 @@ class TestFuzz:
             talk.session.receive(piece)
             talk.router.commit()
             talk.session.drain()
-            data += talk.session.take()
+            data += talk.session.output.take()
         replies = replies_in(data)
         if talk.session.closing and replies:
             assert isinstance(replies[-1], Error) or replies[-1] == b"OK"
@@ -999,7 +999,7 @@ class TestPace:
             talk.router.commit()
             talk.session.drain()
         assert widths == [32, 64, 128, 256, 512, 1024, 2048, 936]
-        assert replies_in(talk.session.take()) == [None] * 5000
+        assert replies_in(talk.session.output.take()) == [None] * 5000
         assert not talk.session.is_full
 
     def test_it_shrinks_with_long_replies(self) -> None:
@@ -1012,7 +1012,7 @@ class TestPace:
             widths.append(sum(map(len, talk.router.queues)))
             talk.router.commit()
             talk.session.drain()
-            count += len(replies_in(talk.session.take()))
+            count += len(replies_in(talk.session.output.take()))
         assert count == 301
         assert widths[0] == 32
         assert max(widths[1:]) <= 20

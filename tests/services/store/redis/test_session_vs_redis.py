@@ -48,7 +48,7 @@ def of_session(data: bytes, deferred: bool = True) -> bytes:
     for _ in range(100):
         talk.router.commit()
         talk.session.drain()
-        answer += talk.session.take()
+        answer += talk.session.output.take()
     return answer
 
 
