@@ -1035,7 +1035,7 @@ def test_a_session_that_is_closed_waits_for_nothing(group: NodeGroup) -> None:
     watchers = group["a"].router.follower_watchers
     session.receive(b"WAIT 9 0\r\n")
     assert len(session.state.replication_waits.pending) == len(watchers) == 1
-    session.close()
+    session.ending.close()
     group.tick(110)
     assert not session.state.replication_waits.pending
     assert not watchers

@@ -119,7 +119,7 @@ def test_a_write_waits_for_the_shared_get_before_it(group):
     group.settle()
     session = RedisSession(ServerState(group["b"].router, group["b"], TABLE), lambda session: None)
     session.receive(b"GET k\r\n")
-    assert not session.is_full  # so its socket is not paused
+    assert not session.admission.is_full  # so its socket is not paused
     session.receive(b"SET k new\r\n")
     group["b"].turn()
     assert sent(group) == [[REQUEST, b"0", b"k"]]

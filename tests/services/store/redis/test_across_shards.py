@@ -203,7 +203,7 @@ def test_blocked_moves_keep_their_places_in_a_long_line(cluster: Cluster) -> Non
     first, gone, last = (Client(cluster, "c").send("BLMOVE X Y LEFT RIGHT 0") for _ in range(3))
     late_s = state.router.clock.now_s() + 2 * state.router.timeout_s
     cluster.until(lambda: state.router.clock.now_s() > late_s, 2000)
-    gone.session.close()
+    gone.session.ending.close()
     earlier.resolve(None)
     assert first.replies() + last.replies() == [b"0", b"1"]
     assert cluster.ask("LRANGE X 0 -1") == [[b"2", b"3"]]

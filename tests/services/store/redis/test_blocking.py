@@ -128,7 +128,7 @@ def test_a_timeout_gives_a_null_array_and_later_commands_wait_for_it(
     client = Client(cluster, "c").send(command, "PING")
     cluster.pass_s(0.25)
     assert client.data == b""
-    assert not client.session.is_full  # or its end would not be noticed
+    assert not client.session.admission.is_full  # or its end would not be noticed
     cluster.pass_s(0.1)
     assert client.data == b"*-1\r\n+PONG\r\n"
     cluster.assert_clean()
@@ -178,8 +178,8 @@ def test_a_stream_wakes_all_readers_whose_id_is_passed(cluster: Cluster) -> None
 
 def test_a_client_that_leaves_while_it_waits_takes_nothing(cluster: Cluster) -> None:
     first, second = cluster.send("c", "BLPOP a b 0"), cluster.send("c", "BLPOP b 0")
-    first.session.end()
-    assert first.session.is_finished
+    first.session.ending.end()
+    assert first.session.ending.is_finished
     cluster.ask("RPUSH b x")
     assert second.replies() == [[b"b", b"x"]]
     cluster.assert_clean()
@@ -205,7 +205,7 @@ def test_an_unsent_element_is_pushed_back_even_if_memory_is_full(
     if is_answered:
         cluster.group.tick(2)
     assert client.session.can_resume() == is_answered
-    client.session.close()
+    client.session.ending.close()
     cluster.pass_s(0.1)
     assert cluster.ask(read) == left
     assert cluster.states["a"].blocking.pushed_back_count == ("BRPOPLPUSH" not in pop)
@@ -252,7 +252,7 @@ def test_a_deposed_leader_never_reports_an_empty_list(cluster: Cluster) -> None:
     cluster.pass_s(0.15)  # its lease has ended
     client = cluster.send("a", "BLPOP b 0.05")
     cluster.pass_s(3.2)
-    assert (client.data, client.session.is_finished) == (b"", True)
+    assert (client.data, client.session.ending.is_finished) == (b"", True)
 
 
 def test_the_reservation_of_a_lost_node_ends(cluster: Cluster) -> None:
@@ -274,10 +274,10 @@ def test_a_stopping_node_closes_waiters_and_answers_pops(cluster: Cluster) -> No
     waiting, popping = cluster.send("a", "BLPOP c 0"), Client(cluster, "a")
     popping.session.receive(encoded("BLPOP", "b", "0"))
     cluster.states["a"].blocking.stop()
-    popping.session.end()
+    popping.session.ending.end()
     cluster.pass_s(0.05)
-    assert waiting.session.is_finished
-    assert popping.session.is_finished
+    assert waiting.session.ending.is_finished
+    assert popping.session.ending.is_finished
     assert (waiting.replies(), popping.replies()) == ([], [[b"b", b"x"]])
 
 

@@ -189,7 +189,7 @@ class ConnectionMachine(RuleBasedStateMachine):
         if session is not None and not self.transport.closing:
             assert not session.unanswered_count
             assert not session.working_bytes
-            assert not session.is_full
+            assert not session.admission.is_full
             assert self.transport.reading
         if not self.transport.closing:
             replies = replies_in(self.transport.read)

@@ -200,6 +200,6 @@ def test_a_connection_closes_in_place_of_an_error_only_if_that_repeats_no_write(
         slot.resolve(2 if at < failed_at else ReplyError(text))
     closes = bool(database) and not failed_at and not text.startswith("UNCERTAIN")
     assert len(talk.commit()) == (0 if closes else 3)
-    assert talk.session.is_finished == closes
+    assert talk.session.ending.is_finished == closes
     assert [it["error"] for it in warnings] == [text] * closes
     assert talk.state.unanswered_connections == closes

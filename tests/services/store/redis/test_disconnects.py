@@ -34,9 +34,9 @@ def test_only_a_repeatable_transaction_closes(database, before, pipeline, closes
     for line in (f"SELECT {database}", "SET opens 1", before):
         talk.line(line)
     talk.session.receive(b"".join(encoded(*it.split()) for it in pipeline.split(";")))
-    assert talk.session.may_repeat_a_write
+    assert talk.session.ending.may_repeat_a_write
     if uses_sentinel:
-        talk.session.stop_waiting()
+        talk.session.ending.stop_waiting()
     else:
         for _, waiter in [it for queue in talk.router.queues for it in queue]:
             waiter.resolve(UNCERTAIN)

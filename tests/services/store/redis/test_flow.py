@@ -28,7 +28,7 @@ def test_connections_share_the_bytes_of_their_node_and_each_goes_on() -> None:
     assert first.router.begun_count == shared + 50
     assert talks[-1].commit() == [None] * 100
     for talk in talks[:-1]:
-        talk.session.close()
+        talk.session.ending.close()
     assert first.state.reply_pool.free_bytes == limits.CLIENTS_READS_BYTES_TARGET
 
 
@@ -54,11 +54,11 @@ def test_a_client_that_leaves_after_a_wait_has_given_up(
 ) -> None:
     talk = Timed()
     talk.session.receive(encoded("SET", "a", 1, "GET") * 100)
-    assert talk.session.is_full
+    assert talk.session.admission.is_full
     assert not talk.session.must_pause()  # or its end would not be seen
     talk.now_s, talk.router.unpolled_s = 1000 + waited_s, stalled_s
-    talk.session.client_left(1000 + unread_s)
-    talk.session.end()
+    talk.session.ending.client_left(1000 + unread_s)
+    talk.session.ending.end()
     assert talk.session.origin.has_given_up == gives_up
     assert talk.session.state.dropped_commands == (100 - 32) * gives_up
     assert talk.commit().count(ABANDONED.text) == (100 - 32) * gives_up
@@ -157,7 +157,7 @@ def test_nothing_begins_behind_a_refusal_that_closes_the_connection() -> None:
     ((_, waiter),) = next(filter(None, talk.router.queues))
     waiter.resolve(OVERLOADED)
     talk.session.receive(encoded("INCR", "a"))
-    assert (talk.router.begun_count, talk.session.is_finished) == (1, True)
+    assert (talk.router.begun_count, talk.session.ending.is_finished) == (1, True)
     assert (talk.session.origin.has_given_up, talk.state.dropped_commands) == (True, 1)
 
 
@@ -175,7 +175,7 @@ def test_a_client_can_give_up_while_it_waits_for_its_turn() -> None:
     talk.session.hold(encoded("INCR", "a"))
     assert not talk.session.must_pause()
     talk.now_s += 2
-    talk.session.client_left(0)
+    talk.session.ending.client_left(0)
     assert (talk.commit(), talk.router.begun_count) == ([ABANDONED.text], 0)
 
 

@@ -208,7 +208,7 @@ def test_a_pipeline_that_arrives_in_pieces_moves_to_the_long_ones() -> None:
         node.client(pipeline("short", 10))
     talk = node.client(*[pipeline("a", 5)] * 4)
     node.step(commits=False)
-    node.talks[2].session.close()
+    node.talks[2].session.ending.close()
     assert talk.is_at_gate
     node.finish()
     assert talk.read() == [b"OK"] * 20
@@ -235,7 +235,9 @@ def test_blocked_connections_keep_nobody_out(obstacle: str) -> None:
         node.step()
         assert all(it.session.blocker for it in node.talks)
     for talk in [] if node.talks else node.fill():
-        talk.session.close() if obstacle == "closed" else talk.session.set_blocked_output(True)
+        talk.session.ending.close() if obstacle == "closed" else talk.session.set_blocked_output(
+            True
+        )
     if obstacle == "unread replies":
         node.router.commit()
     assert not node.client(pipeline("b")).is_at_gate
@@ -322,8 +324,8 @@ def test_a_sender_that_closes_while_it_waits_loses_its_writes_only_if_it_has_giv
     talk = node.client(encoded("CLIENT", "REPLY", "OFF") * is_muted + pushes)
     assert talk.is_at_gate
     node.now_s += waited_s
-    talk.session.client_left(0)
-    talk.session.lose_socket()
+    talk.session.ending.client_left(0)
+    talk.session.ending.lose_socket()
     node.finish()
     assert node.router.stores[0].read([b"LLEN", b"events"]) == 20 * (not is_dropped)
     assert node.state.dropped_commands == 20 * is_dropped
@@ -413,13 +415,13 @@ def test_a_growing_queue_keeps_its_order_while_its_clients_stay() -> None:
 
 def test_once_a_client_gives_up_it_mostly_serves_the_newest_and_still_the_oldest() -> None:
     node, waiting = with_a_growing_queue()
-    waiting.pop(1).session.give_up()
+    waiting.pop(1).session.ending.give_up()
     assert served_next(node, waiting, 8) == [waiting[0], *waiting[-7:]]
 
 
 def test_a_client_that_gives_up_does_not_end_the_replies_of_those_that_wait() -> None:
     node, waiting = with_a_growing_queue()
-    waiting.pop(0).session.give_up()
+    waiting.pop(0).session.ending.give_up()
     for talk in waiting:
         talk.read()
     for _ in range(7):
@@ -439,5 +441,5 @@ def test_a_client_that_gives_up_shows_an_overload(moves, departure, is_overloade
     for _ in range(3):
         node.step(0.25, commits=moves)
     assert (talks[-1].is_at_gate, node.is_overloaded) == (True, False)
-    getattr(talks[-1].session, departure)()
+    getattr(talks[-1].session.ending, departure)()
     assert node.is_overloaded == is_overloaded

@@ -58,7 +58,7 @@ def test_a_client_that_sends_on_and_reads_late_gets_every_reply(tmp_path, monkey
             try:
                 await until(lambda: session.answered_count > 1)
                 draining = asyncio.create_task(server.drain(is_graceful=True))
-                await until(lambda: session.is_finished)
+                await until(lambda: session.ending.is_finished)
                 await asyncio.sleep(5 * graceful.CLOSE_LINGER_S)
             finally:
                 may_read.set()

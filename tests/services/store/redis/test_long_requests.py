@@ -173,7 +173,7 @@ def test_a_slow_client_gets_the_old_state_from_the_old_leader(paused: Client) ->
 @pytest.mark.ci
 def test_the_stream_of_a_client_that_left_ends(paused: Client) -> None:
     assert paused.group["a"].router.relay.exported
-    paused.session.close()
+    paused.session.ending.close()
     paused.group.tick(STREAM_IDLE_SECONDS * 120)
     assert not paused.group["a"].router.relay.exported
 
@@ -182,7 +182,7 @@ def test_nothing_follows_half_a_reply(paused: Client) -> None:
     paused.group.cut("a")
     paused.session.set_blocked_output(False)
     assert b"PONG" not in paused.rest()
-    assert paused.session.is_finished
+    assert paused.session.ending.is_finished
 
 
 def test_a_full_queue_to_the_leader_only_delays_a_stream(paused: Client) -> None:
@@ -277,7 +277,7 @@ def test_a_long_write_gives_a_shard_its_keys_at_once_and_outlives_its_client() -
     router.scheduler = Scheduler(due.append)
     talk = Talk(router)
     talk.send("MSET", *range(40_000))
-    talk.session.close()
+    talk.session.ending.close()
     while due:
         due.pop()()
         router.commit()

@@ -152,7 +152,7 @@ def test_a_subscriber_that_does_not_read_is_closed() -> None:
         assert stuck.session.output.take() == b""
         assert len(reading.read()) == 1
     assert counts == [2] * 17 + [1] * 3
-    assert stuck.session.is_finished
+    assert stuck.session.ending.is_finished
     assert b"evicted_subscribers:1" in publisher.ask("INFO")
 
 
@@ -178,7 +178,7 @@ def test_many_subscribers_are_served_over_several_turns_in_order() -> None:
     publisher.state.pubsub.publish(b"c", b"2")
     assert 0 < sum(talk.session.output.has_bytes() for talk in talks) < 300
     assert publisher.commit() == []
-    talks.pop().session.close()
+    talks.pop().session.ending.close()
     while turns:
         turns.pop()()
     assert publisher.commit() == [600]
@@ -208,7 +208,7 @@ def test_limits_of_subscriptions(monkeypatch: pytest.MonkeyPatch) -> None:
     assert talk.line("PSUBSCRIBE a*")[2] == talk.line("SUBSCRIBE c")[2] == 2
     assert "2 subscriptions" in talk.line("SUBSCRIBE d")
     assert "1 different patterns" in publisher.line("PSUBSCRIBE b*")
-    talk.session.close()
+    talk.session.ending.close()
     assert publisher.line("PSUBSCRIBE b*")[2] == 1
 
 

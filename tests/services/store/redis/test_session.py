@@ -92,7 +92,7 @@ class TestOrder:
         talk.send("SET", "a", 1)
         talk.send("MSET", "a", 1, "b", 2)
         talk.send("WATCH", "a")
-        talk.session.close()
+        talk.session.ending.close()
         talk.router.commit()
         assert talk.woken == []
         assert talk.read() == []
@@ -106,13 +106,13 @@ class TestOrder:
             + encoded("HELLO", "3")
             + encoded("HGETALL", "h")
         )
-        assert talk.session.is_full
+        assert talk.session.admission.is_full
         data = b""
         for _ in range(4):
             talk.router.commit()
             talk.session.drain()
             data += talk.session.output.take()
-        assert not talk.session.is_full
+        assert not talk.session.admission.is_full
         assert data.startswith(b":1\r\n*2\r\n$1\r\nf\r\n$1\r\nv\r\n%8\r\n")
         assert data.endswith(b"%1\r\n$1\r\nf\r\n$1\r\nv\r\n")
 
@@ -120,11 +120,11 @@ class TestOrder:
         talk = Talk(FakeRouter(deferred=True), unanswered_max=10)
         for number in range(9):
             talk.send("SET", f"k{number}", number)
-            assert not talk.session.is_full
+            assert not talk.session.admission.is_full
         talk.send("SET", "k", "v")
-        assert talk.session.is_full
+        assert talk.session.admission.is_full
         assert len(talk.commit()) == 10
-        assert not talk.session.is_full
+        assert not talk.session.admission.is_full
 
     def test_too_many_bytes_unanswered_ask_for_a_pause(self, monkeypatch: Any) -> None:
         monkeypatch.setattr(
@@ -132,24 +132,24 @@ class TestOrder:
         )
         talk = Talk(FakeRouter(deferred=True))
         talk.send("SET", "k", "x" * 9_000)
-        assert not talk.session.is_full
+        assert not talk.session.admission.is_full
         talk.send("SET", "k", "x" * 9_000)
-        assert talk.session.is_full
+        assert talk.session.admission.is_full
         talk.commit()
-        assert not talk.session.is_full
+        assert not talk.session.admission.is_full
         talk.send("SET", "k", "x" * 9_000)
-        assert not talk.session.is_full
+        assert not talk.session.admission.is_full
 
     def test_nothing_begins_while_the_socket_is_full(self) -> None:
         talk = Talk()
         talk.session.set_blocked_output(True)
-        assert not talk.session.is_full  # the client may still be writing its pipeline
+        assert not talk.session.admission.is_full  # the client may still be writing its pipeline
         talk.send("PING")
         assert talk.read() == []
         talk.session.set_blocked_output(False)
         talk.session.resume()
         assert talk.read() == [b"PONG"]
-        assert not talk.session.is_full
+        assert not talk.session.admission.is_full
 
     def test_many_long_replies_are_made_in_turns(self) -> None:
         talk = Talk()
@@ -237,16 +237,16 @@ class TestEnds:
         talk = Talk(FakeRouter(deferred=True))
         talk.session.receive(encoded("SET", "a", 1) + encoded("QUIT") + encoded("PING"))
         assert talk.session.closing
-        assert not talk.session.is_finished
+        assert not talk.session.ending.is_finished
         assert talk.commit() == [b"OK", b"OK"]
-        assert talk.session.is_finished
+        assert talk.session.ending.is_finished
 
     def test_a_protocol_error_is_answered_after_all_before_it(self) -> None:
         talk = Talk(FakeRouter(deferred=True))
         talk.session.receive(encoded("SET", "a", 1) + b"*x\r\n" + encoded("PING"))
         talk.session.receive(encoded("PING"))
         assert talk.commit() == [b"OK", Error("ERR Protocol error: invalid multibulk length")]
-        assert talk.session.is_finished
+        assert talk.session.ending.is_finished
         assert talk.state.protocol_errors == 1
 
     def test_a_protocol_error_behind_a_barrier(self) -> None:
@@ -257,7 +257,7 @@ class TestEnds:
             talk.session.id,
             Error("ERR Protocol error: invalid multibulk length"),
         ]
-        assert talk.session.is_finished
+        assert talk.session.ending.is_finished
 
     @pytest.mark.parametrize("password", [None, "secret"])
     @pytest.mark.parametrize(
@@ -278,7 +278,7 @@ class TestEnds:
         body = "AUTH secret\r\nSET stolen 1\r\n"
         talk.session.receive((request_text + "\r\n" + body).encode())
         assert all(isinstance(reply, Error) for reply in talk.read())
-        assert talk.session.is_finished
+        assert talk.session.ending.is_finished
         assert talk.state.web_page_connections == 1
         assert told == ["10.0.0.1:1000"]
         assert not any(len(store.data) for store in talk.router.stores)
@@ -292,10 +292,10 @@ class TestEnds:
         talk.session.receive(
             encoded("SET", "a", 1) + encoded("HELLO", "2") + encoded("GET", "a") + b"*1"
         )
-        talk.session.end()
-        assert not talk.session.is_finished
+        talk.session.ending.end()
+        assert not talk.session.ending.is_finished
         assert [reply for reply in talk.commit() if not isinstance(reply, list)] == [b"OK", b"1"]
-        assert talk.session.is_finished
+        assert talk.session.ending.is_finished
 
 
 class TestNames:
@@ -608,7 +608,7 @@ class TestTransactions:
         assert talk.line("EXEC") == "ERR EXEC without MULTI"
         assert talk.line("MULTI") == b"OK"
         assert talk.line("QUIT") == b"OK"
-        assert talk.session.is_finished
+        assert talk.session.ending.is_finished
 
 
 class TestAuthentication:
@@ -671,7 +671,7 @@ class TestAuthentication:
             "NOAUTH Authentication required.",
             "ERR Protocol error: unauthenticated bulk length",
         ]
-        assert talk.session.is_finished
+        assert talk.session.ending.is_finished
 
     def test_reset_forgets(self) -> None:
         talk = Talk(password="secret")
@@ -754,7 +754,7 @@ class TestConnection:
         assert other.woken == [other.session]
         assert not mine.session.closing
         assert mine.line("CLIENT KILL ADDR 10.0.0.1:1000 SKIPME no") == 2
-        assert mine.session.is_finished
+        assert mine.session.ending.is_finished
 
     def test_small_ones(self) -> None:
         talk = Talk()
@@ -992,7 +992,7 @@ class TestPace:
     def test_it_grows_while_replies_are_short(self) -> None:
         talk = Talk(FakeRouter(deferred=True, defers_reads=True), clock_s=lambda: 0.0)
         talk.session.receive(encoded("GET", "a") * 5000)
-        assert talk.session.is_full
+        assert talk.session.admission.is_full
         widths = []
         while talk.router.is_dirty:
             widths.append(sum(map(len, talk.router.queues)))
@@ -1000,7 +1000,7 @@ class TestPace:
             talk.session.drain()
         assert widths == [32, 64, 128, 256, 512, 1024, 2048, 936]
         assert replies_in(talk.session.output.take()) == [None] * 5000
-        assert not talk.session.is_full
+        assert not talk.session.admission.is_full
 
     def test_it_shrinks_with_long_replies(self) -> None:
         talk = Talk(FakeRouter(deferred=True, defers_reads=True))
@@ -1016,14 +1016,14 @@ class TestPace:
         assert count == 301
         assert widths[0] == 32
         assert max(widths[1:]) <= 20
-        assert not talk.session.is_full
+        assert not talk.session.admission.is_full
 
     def test_reads_one_by_one_are_counted_too(self) -> None:
         talk = Talk(FakeRouter(deferred=True, defers_reads=True))
         for _ in range(300):
             talk.send("GET", "a")
         assert talk.router.begun_count == 32
-        assert talk.session.is_full
+        assert talk.session.admission.is_full
         assert talk.commit() == [None] * 300
 
     def test_reads_without_replies_are_counted_too(self) -> None:

@@ -18,10 +18,10 @@ def test_a_host_has_the_reserve_until_its_last_worker_leaves():
     for worker in (first, first, second):
         worker.line("LPOP jobs")
     assert [*map(has_reserve, (first, other, elsewhere))] == [True, True, False]
-    first.session.close()
-    first.session.close()
+    first.session.ending.close()
+    first.session.ending.close()
     assert has_reserve(other)
-    second.session.close()
+    second.session.ending.close()
     assert not has_reserve(other)
 
 
@@ -29,5 +29,5 @@ def test_a_client_that_pops_and_leaves_visits_no_other_connection():
     worker = Talk()
     worker.state.sessions[0] = idle = Mock(host=worker.session.host)
     worker.line("LPOP jobs")
-    worker.session.close()
+    worker.session.ending.close()
     assert not idle.mock_calls
