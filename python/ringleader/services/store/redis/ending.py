@@ -45,6 +45,7 @@ from ringleader.services.store.redis.redelivery import Consumer
 from ringleader.services.store.redis.requests import RequestParser
 from ringleader.services.store.redis.state import CountedSession, ServerState
 from ringleader.services.store.redis.waiters import ReplySlot, SlotOwner
+from ringleader.services.store.redis.workers import Reserve
 
 SERVING: Final = 0
 FINISHING: Final = 1
@@ -63,6 +64,7 @@ class Session(Client, Consumer, CountedSession, SlotOwner, Protocol):
     origin: Origin
     admission: Admission
     watches: Watches
+    reserve: Reserve
     transaction: OpenTransaction[Self] | None
     blocker: BlockedCommand | None
     last_s: float
@@ -164,7 +166,7 @@ class Ending:
         session.output.clear()
         session.transaction = None
         session.watches.forget()
-        state.workers.remove(session.id)
+        session.reserve.close()
         blocker, session.blocker = session.blocker, None
         if blocker is not None:
             blocker.abandon()

@@ -6,4 +6,17 @@ from libc.stdint cimport int64_t
 @cython.final
 cdef class Workers:
     cdef public int64_t version
-    cdef dict _counts, _popped
+    cdef public bint is_reserved
+    cdef dict counts
+
+
+@cython.final
+cdef class Reserve:
+    cdef Workers _workers
+    cdef int64_t _version
+    cdef bint _has_right
+    cdef object _origin, _key, _popped
+
+    cdef refresh(self)
+    @cython.locals(workers=Workers)
+    cdef _update(self)

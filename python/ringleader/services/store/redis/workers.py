@@ -7,39 +7,71 @@ is for all connections of that host, because Celery retries a job on another one
 
 from __future__ import annotations
 
+from ringleader.runtime.groups.routing import Origin
+
 
 class Workers:
-    """Counts the connections that have popped, by database and host.
+    """Counts a node's connections that have popped.
 
     Attributes:
+        counts: those connections, by database and host.
+        is_reserved: True if some user has the right `reserve`, so that hosts do not count.
         version: rises whenever a connection may have gained or lost the reserve. A connection looks
             at it before it begins commands, so that nobody has to visit the idle ones.
     """
 
-    __slots__ = ("_counts", "_popped", "version")
+    __slots__ = ("counts", "is_reserved", "version")
 
     def __init__(self) -> None:
-        self.version = 0
-        self._counts: dict[tuple[int, str], int] = {}
-        #: For the id of each connection that has popped: its keys in `_counts`.
-        self._popped: dict[int, set[tuple[int, str]]] = {}
+        self.counts: dict[tuple[int, str], int] = {}
+        self.is_reserved, self.version = False, 0
 
-    def has(self, database: int, host: str) -> bool:
-        """Return whether a host is a worker's in a database."""
-        return (database, host) in self._counts
+    def add(self, key: tuple[int, str], difference: int) -> None:
+        """Change the count of a database and a host."""
+        before = self.counts.pop(key, 0)
+        if before + difference:
+            self.counts[key] = before + difference
+        self.version += not (before and before + difference)
 
-    def add(self, id: int, database: int, host: str) -> None:
-        """Note that a connection pops."""
-        own, key = self._popped.setdefault(id, set()), (database, host)
-        if key not in own:
-            own.add(key)
-            self.version += key not in self._counts
-            self._counts[key] = self._counts.get(key, 0) + 1
 
-    def remove(self, id: int) -> None:
-        """Note that a connection has closed."""
-        for key in self._popped.pop(id, ()):
-            self._counts[key] -= 1
-            if not self._counts[key]:
-                del self._counts[key]
-                self.version += 1
+class Reserve:
+    """Keeps `origin.has_reserve` of one connection up to date."""
+
+    __slots__ = ("_has_right", "_key", "_origin", "_popped", "_version", "_workers")
+
+    def __init__(self, workers: Workers, origin: Origin, host: str) -> None:
+        self._workers, self._origin, self._key = workers, origin, (0, host)
+        self._has_right, self._version = False, -1
+        self._popped: set[tuple[int, str]] = set()
+
+    def refresh(self) -> None:
+        """Follow the changes since the last call. Call this before commands begin."""
+        if self._version != self._workers.version:
+            self._update()
+
+    def _update(self) -> None:
+        workers, self._version = self._workers, self._workers.version
+        is_worker = self._key in workers.counts and not workers.is_reserved
+        self._origin.has_reserve = self._has_right or is_worker
+
+    def use_right(self, has_right: bool) -> None:
+        """Follow the right `reserve` of the client's user."""
+        self._has_right = has_right
+        self._update()
+
+    def select(self, database: int) -> None:
+        """Follow the client to a database."""
+        self._key = database, self._key[1]
+        self._update()
+
+    def note_pop(self) -> None:
+        """Count the client's host as that of a worker in its database, until `close`."""
+        if self._key not in self._popped:
+            self._popped.add(self._key)
+            self._workers.add(self._key, 1)
+            self._update()
+
+    def close(self) -> None:
+        """Note that the connection has closed."""
+        while self._popped:
+            self._workers.add(self._popped.pop(), -1)
