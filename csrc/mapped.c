@@ -160,6 +160,7 @@ static int is_zero(const uint8_t *bytes, size_t size) {
 
 static int seed_fits(const header *head) {
     if (head->hash == RL_HASH_SIPHASH13) return 1;
+    if (head->hash > RL_HASH_TWEMPROXY) return 1; /* rl_hasher_init() checks those of a digest */
     const uint64_t most = head->hash <= RL_HASH_XXH64       ? UINT64_MAX
                           : head->hash == RL_HASH_MURMUR3   ? UINT32_MAX
                           : head->hash == RL_HASH_TWEMPROXY ? UINT16_MAX
