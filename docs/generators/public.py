@@ -247,6 +247,15 @@ PAGES = (
                 "[Placement formats](../../formats/placement.md) defines how each of these "
                 "places keys.",
             ),
+            Section(
+                "A placement that your program has",
+                (
+                    Entry("ringleader.placement.CustomRing", ALL, inherited=True),
+                    Entry("ringleader.placement.Digest", "needs_gil"),
+                    Entry("ringleader.placement.FunctionLocator", ALL),
+                ),
+                "See [how to switch from another library](../../howto/switch.md).",
+            ),
         ),
     ),
     Page(

@@ -62,7 +62,9 @@ LOCATORS: dict[str, Callable[[], Any]] = {
     "slots bytes": lambda: RedisSlots(NAMES, int_keys="bytes"),
     "maglev": lambda: Maglev(NAMES, table_size=101),
     "drained": lambda: Rendezvous({"a": 0}),
-    "pymemcache": lambda: Rendezvous(NAMES, flavor="pymemcache", int_keys="text"),
+    "pymemcache": lambda: Rendezvous(
+        NAMES, flavor="pymemcache", other_keys="bytes", int_keys="text"
+    ),
     "jump": lambda: JumpHash(1000),
     "largest jump": lambda: JumpHash(limits.JUMP_BUCKETS_MAX),
 }

@@ -79,7 +79,7 @@ def test_cells_of_16_bytes_are_their_items(simd, kind, sizes):
     others = (
         Maglev(names, table_size=101),
         KetamaRing(names),
-        Rendezvous(names, flavor="pymemcache"),
+        Rendezvous(names, flavor="pymemcache", other_keys="bytes"),
     )
     for on in (ring, ring.snapshot(), *others, others[-1].snapshot()):
         for some in (keys, keys[3:14], keys[::-1]):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringleader.placement import policies
+from ringleader.placement import spread_checks
 
 
 @pytest.fixture(scope="module")
@@ -18,5 +18,5 @@ def numbers_ignore_zones():
         return False
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(policies, "needs_spread", never)
+        patch.setattr(spread_checks, "needs_spread", never)
         yield

@@ -52,6 +52,8 @@ WAYS = [
 def test_ints_as_text_or_bytes(make: Any) -> None:
     text, raw = make(NAMES, int_keys="text"), make(NAMES, int_keys="bytes")
     packed = [key.to_bytes(8, "little", signed=True) for key in INTS]
+    if make is PYMEMCACHE:
+        raw.other_keys = "bytes"
     assert raw.lookup(INTS).tolist() == raw.lookup(packed).tolist()
     for way in WAYS:
         unchosen = make(NAMES)
@@ -164,3 +166,45 @@ def test_masters_without_an_endpoint(host: Any) -> None:
         assert ranges == {"x:1": [(0, 9), (100, 16383)], "y:1": [(10, 99)]}
     with pytest.raises(errors.SlotTypeError, match="pass the reply to CLUSTER SHARDS"):
         RedisSlots.from_cluster({(a, b): {"primary": (host, 1)} for a, b, _ in parts})
+
+
+OTHER_KEYS = {
+    "bytes": [f"user:{number}".encode() for number in range(20)],
+    "accents": [f"é{number}ключ" for number in range(20)],
+}
+
+
+@pytest.mark.parametrize("keys", OTHER_KEYS.values(), ids=OTHER_KEYS)
+def test_other_keys_as_pymemcache_or_as_bytes(keys: list[Any]) -> None:
+    theirs = import_module("pymemcache.client.rendezvous").RendezvousHash(list(NAMES))
+    text, raw = PYMEMCACHE(NAMES, other_keys="text"), PYMEMCACHE(NAMES, other_keys="bytes")
+    assert [text[key] for key in keys] == list(map(theirs.get_node, keys))
+    converted = [
+        repr(key).encode() if isinstance(key, bytes) else bytes(ord(it) & 255 for it in key)
+        for key in keys
+    ]
+    of_snapshots = [
+        lambda ring, keys: list(map(ring.snapshot().copy().get_node, keys)),
+        lambda ring, keys: [ring.snapshot().get_nodes(key, 2) for key in keys],
+        lambda ring, keys: ring.snapshot().lookup_names(keys).tolist(),
+        lambda ring, keys: [ring.get_node(key, exclude=["a"]) for key in keys],
+    ]
+    for way in [*WAYS, *of_snapshots]:
+        if way is not WAYS[12]:  # bounded loads rank the keys by their own bytes
+            assert way(text, keys) == way(raw, converted) != way(raw, keys)
+        assert way(PYMEMCACHE(NAMES), TEXTS) == way(raw, TEXTS)
+        with pytest.raises(errors.KeyTypeError, match='other_keys="text"'):
+            way(PYMEMCACHE(NAMES), keys)
+
+
+def test_other_keys_is_saved_and_assigned_once() -> None:
+    ring = pickle.loads(pickle.dumps(PYMEMCACHE(NAMES)))
+    ring.other_keys = "text"
+    assert ring.to_bytes()[16:20] == b"\3\0\0\1"
+    ring.int_keys = "bytes"
+    loaded = pickle.loads(pickle.dumps(ring))
+    assert loaded == ring.copy() == PYMEMCACHE(NAMES, int_keys="bytes", other_keys="text")
+    assert loaded != PYMEMCACHE(NAMES, int_keys="bytes")
+    for locator in loaded, placement.Rendezvous(NAMES):
+        with pytest.raises(errors.SettingError, match="keys would move"):
+            locator.other_keys = "bytes"

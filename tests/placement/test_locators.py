@@ -59,7 +59,10 @@ KINDS = [
     Kind("JumpHash", placement.JumpHash, changes=False),
     Kind("Rendezvous", placement.Rendezvous),
     Kind("Rendezvous skeleton", partial(placement.Rendezvous, skeleton=True)),
-    Kind("Rendezvous pymemcache", foreign(placement.Rendezvous, flavor="pymemcache")),
+    Kind(
+        "Rendezvous pymemcache",
+        foreign(placement.Rendezvous, flavor="pymemcache", other_keys="bytes"),
+    ),
     Kind("AnchorHash", placement.AnchorHash),
     Kind("MementoHash", placement.MementoHash),
     Kind("MultiProbe", placement.MultiProbe),

@@ -32,7 +32,7 @@ KINDS = {
     "Maglev": partial(placement.Maglev, table_size=251),
     "JumpHash": placement.JumpHash,
     "Rendezvous": placement.Rendezvous,
-    "Rendezvous pymemcache": partial(placement.Rendezvous, flavor="pymemcache"),
+    "Rendezvous pymemcache": partial(placement.Rendezvous, flavor="pymemcache", other_keys="bytes"),
     "AnchorHash": placement.AnchorHash,
     "MementoHash": placement.MementoHash,
     "MultiProbe": placement.MultiProbe,

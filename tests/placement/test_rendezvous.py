@@ -32,7 +32,7 @@ MAKERS: dict[str, Callable[..., Rendezvous]] = {
         nodes, skeleton=True, fanout=2, clusters=4, **kw
     ),
     "pymemcache": lambda nodes=NAMES, **kw: Rendezvous(
-        nodes, flavor="pymemcache", int_keys="bytes", **kw
+        nodes, flavor="pymemcache", int_keys="bytes", other_keys="bytes", **kw
     ),
 }
 
@@ -227,7 +227,7 @@ def test_is_pymemcache() -> None:
     nodes = [f"10.0.0.{i}:11211" for i in range(20)]
     keys = [f"user:{i}" for i in range(200 if kernels.PURE else 3000)] + ["", "a" * 250]
     for seed in (0, 42, 2**32 - 1):
-        on = Rendezvous(nodes, flavor="pymemcache", seed=seed)
+        on = Rendezvous(nodes, flavor="pymemcache", seed=seed, other_keys="bytes")
         wanted = [
             max(nodes, key=lambda n: (murmur3_x86_32(f"{n}-{key}".encode(), seed), n))
             for key in keys[:200]
@@ -236,7 +236,7 @@ def test_is_pymemcache() -> None:
     client = pytest.importorskip("pymemcache.client.rendezvous")
     for seed in (0, 42, 2**32 - 1):
         theirs = client.RendezvousHash(nodes, seed=seed)
-        on = Rendezvous(nodes, flavor="pymemcache", seed=seed)
+        on = Rendezvous(nodes, flavor="pymemcache", seed=seed, other_keys="bytes")
         assert named(on, keys).tolist() == [theirs.get_node(key) for key in keys]
         # Any text, by the low 8 bits of its code points.
         texts = ["naïve", "日本語", "\x80\xff", "🜁"]
@@ -247,7 +247,8 @@ def test_is_pymemcache() -> None:
 def test_pymemcache_hashes_the_repr_of_a_bytes_key() -> None:
     client = pytest.importorskip("pymemcache.client.rendezvous")
     servers = [f"10.0.0.{number}:11211" for number in range(1, 8)]
-    ours, theirs = Rendezvous(servers, flavor="pymemcache"), client.RendezvousHash(servers)
+    ours = Rendezvous(servers, flavor="pymemcache", other_keys="bytes")
+    theirs = client.RendezvousHash(servers)
     keys = [b"user:%d" % number for number in range(300)]
     assert sum(ours[key] == theirs.get_node(key) for key in keys) == 39
     assert all(ours[repr(key)] == theirs.get_node(key) for key in [*keys, b"\xff'\\"])
@@ -363,11 +364,11 @@ def test_damaged_bytes_are_refused(make: Callable[..., Rendezvous]) -> None:
             continue
         assert Rendezvous.from_bytes(read.to_bytes()) == read
         if any(node.weight for node in read.nodes):
-            read.lookup(KEYS[:50])
+            read.lookup(list(map(str, range(50))))  # the damage may have undone `int_keys`
     with pytest.raises(errors.FormatError, match="trailing bytes"):
         Rendezvous.from_bytes(resealed(data[:-4] + b"\0" * 8))
     with pytest.raises(errors.VersionError, match="upgrade"):
-        Rendezvous.from_bytes(resealed(data[:16] + b"\3" + data[17:]))
+        Rendezvous.from_bytes(resealed(data[:16] + b"\4" + data[17:]))
     with pytest.raises(errors.FormatTypeError):
         Rendezvous.from_bytes("RLRG")  # type: ignore[arg-type]
 

@@ -63,7 +63,7 @@ def test_numbers_by_datacenter_need_it_only_for_zones():
 
 def test_it_follows_the_nodes():
     ring = HashRing(NAMES)
-    before = ring.get_nodes("k", 2)
+    before = HashRing(NAMES).get_nodes("k", 2)
     ring.update_node(NAMES[0], dc="us")
     with pytest.raises(errors.PolicyError):
         ring.get_nodes("k", 2)
@@ -130,3 +130,117 @@ def test_a_plan_refuses_a_second_spelling_and_can_mend_one(make, place):
     with pytest.raises(errors.PolicyError, match="spell them alike"):
         plan_phases(right, wrong, Replicas(2, "zone"))
     assert plan_phases(wrong, right, Replicas(2, "zone"))
+
+
+# --- a change of nodes makes no lookup fail -------------------------------------------------------
+
+IN_ONE_ZONE = [Node(name, dc="eu", zone="a") for name in NAMES]
+ELSEWHERE = Node("10.0.0.9:11211", dc="eu", zone="b")
+EVEN_DC = Replicas(3, "even-dc")
+changing = pytest.mark.parametrize(
+    "kind", [it for it in KINDS if it.changes], ids=lambda it: it.name
+)
+
+
+@changing
+@pytest.mark.parametrize("way", [*WAYS[:5], lambda it, n: it.snapshot().get_nodes("key", n), None])
+@pytest.mark.ci
+@pytest.mark.daily(every=9)
+def test_a_running_locator_goes_on_without_a_spread(kind, way, caplog):
+    ring = kind.make(IN_ONE_ZONE)
+    if way is None:
+        ring.set_nodes([*IN_ONE_ZONE, ELSEWHERE])
+    else:
+        way(ring, 2)
+        ring.add_node(ELSEWHERE)
+    later = ring.copy()
+    expected = [ring.get_nodes(key, Replicas(2, "node")) for key in KEYS]
+    assert not caplog.records
+    for each in (ring, later, ring.snapshot()):
+        assert [each.get_nodes(key, 2) for key in KEYS] == expected
+    assert ["2 zones" in record.message for record in caplog.records] == [True]
+    later.remove_node(NAMES[0])
+    assert len(later.snapshot().get_nodes("key", 2)) == 2
+    assert len(caplog.records) == 2
+    for new in (pickle.loads(pickle.dumps(ring)), kind.make([*IN_ONE_ZONE, ELSEWHERE])):
+        with pytest.raises(errors.PolicyError, match="2 zones"):
+            new.get_nodes("key", 2)
+    with pytest.raises(errors.PolicyError, match="2 zones"):
+        plan_phases(kind.make(NAMES), ring, 2)
+
+
+def test_numbers_by_datacenter_go_on_when_a_datacenter_gets_a_second_zone(caplog):
+    ring, policy = HashRing(IN_DCS), Replicas({"eu": 2, "us": 1})
+    ring.get_nodes("key", policy)
+    ring.set_nodes([*IN_DCS, ELSEWHERE])
+    for each in ring, ring.copy():
+        assert each.get_nodes("key", policy) == ring.get_nodes(
+            "key", Replicas(policy.by_dc, "node")
+        )
+        assert len(each.get_nodes("key", policy, exclude=NAMES[:1])) == 3
+    assert ["2 zones" in record.message for record in caplog.records] == [True]
+    for ask in (
+        lambda: ring.get_nodes("key", 3),
+        lambda: ring.get_nodes("key", Replicas({"eu": 3})),
+        lambda: plan_phases(HashRing(IN_DCS), ring, policy),
+    ):
+        with pytest.raises(errors.PolicyError, match="say how replicas are spread"):
+            ask()
+
+
+def test_a_ring_that_has_given_only_owners_still_asks_for_a_spread():
+    ring = HashRing()
+    for node in [*IN_ONE_ZONE, ELSEWHERE]:
+        ring.add_node(node)
+        ring.lookup(KEYS), ring.get_nodes("key", 1), ring.ranges(), ring.stats()
+    empty = HashRing()
+    empty.set_nodes(IN_ZONES)
+    for each in ring, empty:
+        with pytest.raises(errors.PolicyError, match="zones"):
+            each.get_nodes("key", 2)
+
+
+@changing
+@pytest.mark.ci
+@pytest.mark.daily("HashRing", "Maglev")
+def test_a_forgotten_dc_is_refused_unless_the_locator_runs(kind, caplog):
+    spare = "10.0.0.9:11211"
+    new, asked, told = kind.make([*IN_DCS, spare]), kind.make(IN_DCS), kind.make(IN_DCS)
+    for way in WAYS:
+        with pytest.raises(errors.PolicyError, match=f"'{spare}' has no dc"):
+            way(new, EVEN_DC)
+        for other in (1, Replicas(3, "zone"), Replicas({"eu": 2})):
+            way(new, other)
+    asked.get_nodes("key", EVEN_DC)
+    asked.add_node(spare)
+    told.set_nodes([*IN_DCS, spare])
+    named = kind.make([*IN_DCS, Node(spare, dc="unknown")])
+    for ring in asked, told:
+        caplog.clear()
+        for way in WAYS[:5]:
+            assert way(ring, EVEN_DC) == way(ring.copy(), EVEN_DC)
+        assert ["has no dc" in record.message for record in caplog.records] == [True]
+        with pytest.raises(errors.PolicyError, match="has no dc"):
+            plan_phases(named, ring, EVEN_DC)
+    if kind.name == "HashRing":  # the advice of the message moves no key
+        assert moved(asked, named, KEYS, EVEN_DC).count == 0
+        assert len(HashRing([*IN_DCS, Node(spare, 0)]).get_nodes("key", EVEN_DC)) == 3
+
+
+def test_a_command_of_a_replicated_object_does_not_depend_on_earlier_lookups(monkeypatch):
+    """Only some replicas have answered a query, but all must get the same result."""
+    from ringleader.services.objects.context import CommandContext, current
+
+    ring = HashRing(IN_ONE_ZONE)
+    ring.get_nodes("key", 2)
+    monkeypatch.setattr(current, "context", CommandContext(0, 1, b""))
+    ring.set_nodes([*IN_ONE_ZONE, ELSEWHERE])
+    with pytest.raises(errors.PolicyError, match="2 zones"):
+        ring.get_nodes("key", 2)
+    assert len(HashRing([*IN_DCS, "spare"]).get_nodes("key", EVEN_DC)) == 3
+
+
+def test_a_token_ring_names_the_spread_of_cassandra():
+    for ask in (lambda it: it.get_nodes("key", 2), lambda it: it.get_nodes_by_token(0, 2)):
+        with pytest.raises(errors.PolicyError, match=r'NetworkTopologyStrategy.*spread="zone"'):
+            ask(TokenRing(IN_DCS))

@@ -56,8 +56,12 @@ LOCATORS: dict[str, Callable[[], Any]] = {
     "jump": made_of_names(placement.JumpHash),
     "jump-numbered": partial(placement.JumpHash, 1000),
     "rendezvous": made_of_names(placement.Rendezvous),
-    "pymemcache-text": made_of_names(placement.Rendezvous, flavor="pymemcache", int_keys="text"),
-    "pymemcache-bytes": made_of_names(placement.Rendezvous, flavor="pymemcache", int_keys="bytes"),
+    "pymemcache-text": made_of_names(
+        placement.Rendezvous, flavor="pymemcache", other_keys="bytes", int_keys="text"
+    ),
+    "pymemcache-bytes": made_of_names(
+        placement.Rendezvous, flavor="pymemcache", other_keys="bytes", int_keys="bytes"
+    ),
     "anchor": made_of_names(placement.AnchorHash),
     "memento": made_of_names(placement.MementoHash),
     "multiprobe": made_of_names(placement.MultiProbe),

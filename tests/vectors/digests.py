@@ -40,7 +40,10 @@ def makers() -> Iterator[tuple[str, Callable[[Any], Any]]]:
     yield "HashRing balanced", partial(placement.HashRing, placement="balanced")
     yield "EnvoyRing murmur", partial(placement.EnvoyRing, hash_function="murmur_hash_2")
     yield "Rendezvous skeleton", partial(placement.Rendezvous, skeleton=True)
-    yield "Rendezvous pymemcache", partial(placement.Rendezvous, flavor="pymemcache")
+    yield (
+        "Rendezvous pymemcache",
+        partial(placement.Rendezvous, flavor="pymemcache", other_keys="bytes"),
+    )
 
 
 def answers(make: Callable[[Any], Any]) -> Iterator[object]:

@@ -7,16 +7,17 @@ publishes it with one assignment. So a reader needs no lock, and a failed change
 from __future__ import annotations
 
 import copyreg
-from collections import namedtuple
+from collections import Counter, namedtuple
 from itertools import chain
 
 from ringleader import forks, limits
+from ringleader._internal.adapter import Adapter
 from ringleader.errors import LimitError
 from ringleader.kernels import continuum
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Hashable, Iterable, Iterator, Mapping
     from typing import Any, ClassVar
 
 
@@ -95,7 +96,7 @@ class ChangeLock(forks.Lock):
 _OLD_NAMES = ("_state", "_is_ketama", "_hash_fn", "_replicas", "_is_compiled", "_is_md5")
 
 
-class DropIn:
+class DropIn(Adapter):
     """The base class of the three rings: it pickles them, and checks their subclasses.
 
     A user's subclass may use any name that the original class does not. So all other private names
@@ -117,6 +118,14 @@ class DropIn:
                     f"{cls.__name__} overrides the private method {name}, which ringleader's "
                     "drop-in never calls, so keys could move; keep the original library for it"
                 )
+
+    def _ringleader_version(self) -> object:
+        return self._ringleader_state.points, self._ringleader_state.nodes
+
+    def _ringleader_weights(self) -> Mapping[Hashable, float]:
+        # Points, not settings, say what a node gets: a ring may keep some after a change.
+        state = self._ringleader_state
+        return dict.fromkeys(state.nodes, 0) | Counter(state.walk(0))
 
     def __reduce__(self) -> tuple[Any, ...]:
         return vars(copyreg)["__newobj__"], (type(self),), self.__getstate__()

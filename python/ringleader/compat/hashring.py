@@ -15,7 +15,7 @@ from ringleader.kernels import continuum
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
+    from collections.abc import Collection, Hashable, Iterator, Mapping
     from typing import Any
 
 __all__ = ["HashRing"]
@@ -99,6 +99,11 @@ class HashRing(DropIn):
                 seen.add(label)
                 if node:
                     yield node
+
+    def _ringleader_order(self, key: Any) -> Iterator[Hashable]:
+        if (position := self.get_node_pos(key)) is not None:
+            yield self.get_node(key)  # a subclass may override it
+            yield from self._ringleader_state.walk(position)
 
     def gen_key(self, key: str) -> int:
         """Return the hash of the key, a number of 32 bits."""

@@ -10,16 +10,38 @@ Kafka's Java client do by default.
 
 from __future__ import annotations
 
-from ringleader import kernels
+from ringleader import kernels, placement
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Self
 
-__all__ = ["Partitioner", "murmur2", "partitioner"]
+__all__ = ["Partitioner", "locator", "murmur2", "partitioner"]
 
 murmur2 = kernels.clients.murmur2
 partitioner = kernels.clients.partitioner
+
+
+def locator(partitions: int) -> placement.FunctionLocator:
+    """The partitioner of a topic with so many partitions, for `moved`, plans and bounded loads.
+
+        >>> locator(6)[b"user:42"]
+        '1'
+
+    The name of a node is the number of its partition, as text. Keys are the serialized ones.
+    """
+    numbers = range(partitions)
+    return placement.FunctionLocator(_Topic(numbers), map(str, numbers))
+
+
+class _Topic:
+    """The partitioner as a function of the key alone, which can be pickled."""
+
+    def __init__(self, numbers: range) -> None:
+        self._numbers = list(numbers)
+
+    def __call__(self, key: bytes) -> int:
+        return partitioner(key, self._numbers, ())
 
 
 class Partitioner:

@@ -6,22 +6,24 @@ Pass the class, not an instance: `HashClient(servers, hasher=Hasher)`. In Django
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from functools import partial
 
 from ringleader import kernels
+from ringleader._internal.adapter import Adapter
 from ringleader._internal.lazy import LazyModule
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    import copy
     import typing
 else:
-    typing = LazyModule("typing")
+    copy, typing = LazyModule("copy"), LazyModule("typing")
 
 __all__ = ["Hasher"]
 
 
-class Hasher:
+class Hasher(Adapter):
     """Replaces pymemcache's `RendezvousHash`, and chooses the same node for every key.
 
         >>> hasher = Hasher(["10.0.0.1:11211", "10.0.0.2:11211", "10.0.0.3:11211"])
@@ -113,6 +115,25 @@ class Hasher:
             servers = kernels.clients.Servers(tuple(nodes), self._ringleader_seed)
             self._ringleader_table = nodes, servers
         return servers.owner(key)
+
+    def _ringleader_version(self) -> object:
+        return tuple(self.nodes)
+
+    def _ringleader_weights(self) -> Mapping[Hashable, float]:
+        return dict.fromkeys(self.nodes, 1)
+
+    def _ringleader_order(self, key: object) -> Iterator[Hashable]:
+        """The next node is the one that `HashClient` asks once those before it are dead."""
+        if (node := self.get_node(key)) is not None:
+            yield node
+            rest = copy.copy(self)
+            while others := [other for other in rest.nodes if str(other) != str(node)]:
+                rest.nodes = others
+                yield (node := rest.get_node(key))
+
+    def _ringleader_detached(self) -> typing.Self:
+        self.nodes = list(self.nodes)
+        return self
 
 
 def _seeded(function: Callable[[str, int], typing.Any], seed: int, text: str) -> typing.Any:

@@ -13,17 +13,19 @@ from functools import cache
 
 from ringleader.compat._rings import ChangeLock, DropIn, State, check_total
 from ringleader.errors import RingleaderError
-from ringleader.kernels import continuum
+from ringleader.kernels import continuum, digests
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Hashable, Iterable, Iterator
     from typing import Any
 
 __all__ = ["HashRing", "UnknownNode"]
 
 #: Longer digests are cut to this size. Their order changes only if two of them share 128 bits.
 POINT_BYTES = 16
+
+_tooz_nodes = digests.tooz_nodes
 
 
 class UnknownNode(RingleaderError):
@@ -56,6 +58,12 @@ def _unknown_node(node: Any) -> UnknownNode:
     return UnknownNode(node)
 
 
+@cache
+def _empty(hash_function: str) -> Any:
+    """An object of hashlib that has hashed nothing. Copying it is faster than making another."""
+    return hashlib.new(hash_function, usedforsecurity=hash_function != "md5")
+
+
 class HashRing(DropIn):
     """The ring of `tooz.hashring.HashRing`, with compiled lookups.
 
@@ -64,7 +72,7 @@ class HashRing(DropIn):
     Args:
         nodes: names, as `str` or `bytes`.
         partitions: the number of points of a node of weight 1.
-        hash_function: a name from `hashlib.algorithms_available`. Only MD5 is compiled in.
+        hash_function: a name from `hashlib.algorithms_available`. MD5 is the fastest.
 
     Raises:
         ValueError: hashlib does not have `hash_function`.
@@ -104,18 +112,16 @@ class HashRing(DropIn):
         """Return the number of points."""
         return len(self._ringleader_state.points)
 
-    def _ringleader_hash(self, data: bytes) -> Any:
-        return hashlib.new(self._hash_function, data, usedforsecurity=not self._ringleader_is_md5)
-
     def _ringleader_points(self, node: Any, weight: int) -> bytes:
         """The digests of the node's name, repeated twice, three times and so on."""
         name = node if isinstance(node, bytes) else node.encode("utf-8")
-        running = self._ringleader_hash(name)
-        digests = []
+        running = _empty(self._hash_function).copy()
+        running.update(name)
+        points = []
         for _ in range(self._partition_number * weight):
             running.update(name)
-            digests.append(running.digest()[:POINT_BYTES])
-        return b"".join(digests)
+            points.append(running.digest()[:POINT_BYTES])
+        return b"".join(points)
 
     def add_node(self, node: Any, weight: int = 1) -> None:
         """Add a node with `weight` times as many points as a node of weight 1."""
@@ -174,20 +180,15 @@ class HashRing(DropIn):
             node = state.points.node_of_bytes(data)
             if node is not None and state.nodes:
                 return {node}
-        position = state.points.position_above(self._ringleader_hash(data).digest()[:POINT_BYTES])
-        ignored = set(ignore_nodes or ())
-        wanted = min(replicas, len(state.nodes) - sum(node in state.nodes for node in ignored))
-        found: set[Any] = set()
-        if wanted <= 0:
-            return found
-        if not state.points:
-            raise IndexError("no node of the ring has a point; give one a positive weight")
-        for node in state.walk(position):
-            if node not in ignored:
-                found.add(node)
-                if len(found) >= wanted:
-                    break
-        return found
+        points, weights, _ = state
+        empty, is_md5 = _empty(self._hash_function), self._ringleader_is_md5
+        return _tooz_nodes(points, weights, empty, is_md5, data, ignore_nodes, replicas)
+
+    def _ringleader_order(self, key: Any) -> Iterator[Hashable]:
+        seen: set[Hashable] = set()
+        while found := self.get_nodes(key, seen):  # a subclass may override it
+            seen |= found
+            yield from found
 
     def __getitem__(self, key: bytes) -> set[Any]:
         """Return a set with the key's node, which is empty if the ring is."""

@@ -9,8 +9,11 @@ if TYPE_CHECKING:
     from ringleader.placement.bounded import assign_bounded
     from ringleader.placement.bounded_keys import BoundedKeys
     from ringleader.placement.bounded_loads import BoundedLoads
+    from ringleader.placement.custom import CustomRing
+    from ringleader.placement.digest import Digest
     from ringleader.placement.envoy import EnvoyRing
     from ringleader.placement.exclusion import Exclusion
+    from ringleader.placement.function import FunctionLocator
     from ringleader.placement.jump import JumpHash
     from ringleader.placement.ketama import KetamaRing
     from ringleader.placement.locator import Locator
@@ -42,9 +45,12 @@ _HOMES = {
     "BasicLocator": "basic_locator",
     "BoundedKeys": "bounded_keys",
     "BoundedLoads": "bounded_loads",
+    "CustomRing": "custom",
+    "Digest": "digest",
     "Drop": "transfers",
     "EnvoyRing": "envoy",
     "Exclusion": "exclusion",
+    "FunctionLocator": "function",
     "HashRing": "ring",
     "JumpHash": "jump",
     "KetamaRing": "ketama",
@@ -94,9 +100,12 @@ __all__ = [
     "BasicLocator",
     "BoundedKeys",
     "BoundedLoads",
+    "CustomRing",
+    "Digest",
     "Drop",
     "EnvoyRing",
     "Exclusion",
+    "FunctionLocator",
     "HashRing",
     "JumpHash",
     "KetamaRing",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 
 from ringleader import kernels
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import numpy as np
     from numpy.typing import NDArray
 
-    from ringleader.keys import Kernel
+    from ringleader.keys import Kernel, Key, KeyColumn
     from ringleader.placement.foreign import IntKeys
     from ringleader.placement.node import Node
     from ringleader.placement.signatures import Direct
@@ -77,13 +77,33 @@ class TableLocator:
 
     if TYPE_CHECKING:
         _int_key: IntKeys | None  # only the formats of other systems have one
+        _every_key: Callable[[Key], Key] | None  # its `replace`, if it `replaces_all`
 
         @property
         def table(self) -> Placer: ...
         def _keyed(self, kernel: Kernel) -> Kernel: ...
 
     else:
-        _int_key = None
+        _int_key = _every_key = None
+
+    #: The end of the message that asks for a spread.
+    _spread_advice = ""
+    #: Whether its table spreads the replicas, so that lookups need not name a spread.
+    _spreads_replicas = False
+
+    @property
+    def _has_function(self) -> bool:
+        """Whether a function of the user's hashes the keys."""
+        return self._int_key is not None and self._int_key.is_function
+
+    @property
+    def _takes_own_keys(self) -> bool:
+        """Whether text and bytes are different keys for it, so that it takes no `Column`."""
+        return self._int_key is not None and self._int_key.takes_own_keys
+
+    def _column_for(self, keys: KeyColumn) -> KeyColumn:
+        """The container that the kernel of `_keyed` reads instead of `keys`."""
+        return keys if self._int_key is None else self._int_key.column(keys)
 
     def _as_hashes(self, ends: NDArray[np.uint64]) -> tuple[int, NDArray[np.uint64]]:
         """A modulus for the hashes of keys, or 0, and ends of `ranges` in terms of the results."""

@@ -10,6 +10,8 @@ from collections.abc import Iterable
 from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import SettingError
+from ringleader.placement import spread_checks
+from ringleader.placement.bases import Placer
 from ringleader.placement.located import Located
 from ringleader.placement.node import Node
 from ringleader.placement.values import checked_int
@@ -32,6 +34,14 @@ _Compiled = kernels.placer.PlacerBase
 class PlacerLocator(Located, kernels.placer.PlacerBase):
     """A locator that publishes its tables in the kernel's cell. All our algorithms are such."""
 
+    def _publish(self, placer: Placer) -> None:  # type: ignore[override]
+        spread_checks.pass_on(self.table, placer)
+        _Compiled._publish(self, placer)
+
+    def _put_back(self, placer: Placer) -> None:
+        """Publish a table that is no change of the present one, but takes a change back."""
+        _Compiled._publish(self, placer)
+
     if TYPE_CHECKING:
 
         def get_nodes(
@@ -45,7 +55,7 @@ class PlacerLocator(Located, kernels.placer.PlacerBase):
             """The names of the key's replicas, owner first (`PlacerBase`)."""
 
     if not TYPE_CHECKING:  # `Located` comes first, but these are compiled
-        _int_key = _Compiled._int_key
+        _int_key, _every_key = _Compiled._int_key, _Compiled._every_key
         node = _node = _Compiled.node
         __contains__ = _Compiled.__contains__
         handoffs = kernels.placer.direct_handoffs(

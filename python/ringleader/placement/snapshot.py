@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
     from ringleader import keys as columns
     from ringleader.placement import owners
+    from ringleader.placement.foreign import IntKeys
     from ringleader.placement.signatures import Direct
 
     State: typing.TypeAlias = kernels.placer.State
@@ -53,6 +54,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
 
     __slots__ = ("__weakref__", "_name_tuple")
     _name_tuple: tuple[str, ...]
+    _every_key: object = None  # the direct path of columns asks, as it asks a locator
 
     def __init__(
         self,
@@ -97,7 +99,8 @@ class Snapshot(kernels.snapshot.SnapshotBase):
 
         On free-threaded Python, threads with a copy each never count references to one object.
         """
-        return Snapshot(self._state, self._names, self._int_keys, self._watcher, self._lacks_spread)
+        kind = Snapshot if self._every_key is None else CheckedSnapshot
+        return kind(self._state, self._names, self._int_keys, self._watcher, self._lacks_spread)
 
     def __copy__(self) -> Snapshot:
         return self.copy()
@@ -115,6 +118,9 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         """`names`, unless they are so many numbered buckets that a tuple would fill the memory."""
         return self.names if len(self) <= limits.CATEGORIES_MAX else self._names
 
+    def _column_for(self, keys: columns.KeyColumn) -> columns.KeyColumn:
+        return keys
+
     def _watched(self, kernel: columns.Kernel) -> columns.Kernel:
         return kernel if self._watcher is None else self._watcher.around(kernel)
 
@@ -129,6 +135,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         """The position in `names` of each key's owner. The arguments are those of a locator."""
         if nulls != "refuse":
             return owners.with_nulls(partial(self.lookup, threads=threads), keys, nulls, out)
+        keys = self._column_for(keys)
         return columns.compute(
             keys, self._watched(self._lookup), "uint32", None, out, threads, by_value=True
         )
@@ -151,6 +158,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
             return owners.with_nulls(
                 partial(self.lookup_replicas, n=n, threads=threads), keys, nulls, out
             )
+        keys = self._column_for(keys)
         return columns.compute(
             keys, self._watched(self._lookup_replicas), "uint32", n, out, threads, by_value=True
         )
@@ -184,3 +192,30 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         if n is not None:
             lookup = partial(self.lookup_replicas, n=self._check_wanted(n), threads=threads)
         return owners.grouped(lookup, self._all_names(), keys, rows, nulls)
+
+
+class CheckedSnapshot(Snapshot):
+    """A snapshot whose watcher sees every key, and may replace it. It serves no compiled code."""
+
+    __slots__ = ()
+    _every_key = True
+
+    if TYPE_CHECKING:
+
+        @property
+        def _watcher(self) -> IntKeys: ...
+
+    def __getitem__(self, key: columns.Key) -> str:
+        return super().__getitem__(self._watcher(key))
+
+    def get_node(self, key: columns.Key) -> str:
+        return super().get_node(self._watcher(key))
+
+    def position(self, key: columns.Key) -> int:
+        return super().position(self._watcher(key))
+
+    def get_nodes(self, key: columns.Key, n: int) -> list[str]:
+        return super().get_nodes(self._watcher(key), n)
+
+    def _column_for(self, keys: columns.KeyColumn) -> columns.KeyColumn:
+        return self._watcher.column(keys)

@@ -12,7 +12,7 @@ from ringleader.kernels import continuum
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, KeysView
+    from collections.abc import Callable, Hashable, Iterator, KeysView
     from typing import Any, Generic, TypedDict, TypeVar
 
     #: The type of the nodes' names.
@@ -354,6 +354,12 @@ class HashRing(DropIn, continuum.NodeLookup, _OfNames[Name]):
                 yield settings["nodename"]
         if is_empty:
             yield None
+
+    def _ringleader_order(self, key: object) -> Iterator[Hashable]:
+        state = self._ringleader_state
+        if state.points:
+            yield self.get_node(key)  # a subclass may override it
+            yield from state.walk(state.points.position_of(key))
 
     # --- views ----------------------------------------------------------------------------------
 

@@ -1,0 +1,294 @@
+"""`FunctionLocator`: a placement that is not ours, for counts, plans and bounded loads."""
+
+import operator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from copy import copy
+from itertools import chain, islice
+from typing import NoReturn, Self, cast
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringleader._internal.adapter import Adapter
+from ringleader.errors import (
+    EmptyRingError,
+    NodeNotFound,
+    NodeTypeError,
+    SettingError,
+    SettingTypeError,
+    SpaceError,
+    TooFewNodes,
+    _missing_key,
+    nearest,
+)
+from ringleader.keys import Column, KeyColumn, check_out
+from ringleader.placement.basic_locator import BasicLocator
+from ringleader.placement.node import Node, sorted_nodes
+from ringleader.placement.own_keys import own_keys
+from ringleader.placement.topology import Replicas
+from ringleader.placement.values import checked_int
+
+
+class _Members:
+    """The nodes of a function, by position and by name."""
+
+    def __init__(self, nodes: Sequence[Node]) -> None:
+        self.nodes = tuple(nodes)
+        self.names = tuple(node.name for node in nodes)
+        self.positions = {name: position for position, name in enumerate(self.names)}
+
+    def position(self, answer: object) -> int:
+        if isinstance(answer, Node):
+            answer = answer.name
+        if isinstance(answer, str):
+            if answer not in self.positions:
+                raise NodeNotFound(
+                    f"the function has returned {answer!r}, which is not among its "
+                    f"{len(self.names)} nodes{nearest(answer, self.names)}"
+                )
+            return self.positions[answer]
+        if isinstance(answer, bool) or not hasattr(answer, "__index__"):
+            raise NodeTypeError(
+                f"the function has returned {type(answer).__name__}; let it return the name of a "
+                "node, or its index in nodes"
+            )
+        if not 0 <= (index := operator.index(answer)) < len(self.nodes):
+            raise NodeNotFound(
+                f"the function has returned the index {index}, but has {len(self.nodes)} nodes"
+            )
+        return index
+
+
+class _Adapted:
+    """An adapter of `ringleader.compat` as a function. A node's name is its text."""
+
+    def __init__(self, adapter: Adapter) -> None:
+        self.adapter = adapter
+        self._seen: tuple[object, _Members] = (None, _Members(()))
+
+    def __call__(self, key: object) -> Iterator[str]:
+        return map(_text, self.adapter._ringleader_order(key))
+
+    def members(self) -> _Members:
+        """The nodes that the adapter has now."""
+        version, seen = self.adapter._ringleader_version(), self._seen
+        if seen[0] != version:
+            weights = self.adapter._ringleader_weights()
+            nodes = sorted_nodes(Node(_text(node), weight) for node, weight in weights.items())
+            self._seen = seen = version, _Members(nodes)
+        return seen[1]
+
+    def __reduce__(self) -> tuple[type[Self], tuple[Adapter]]:
+        return type(self), (self.adapter,)
+
+
+class FunctionLocator:
+    """Your program's function from a key to its node, as a `BasicLocator`.
+
+        >>> import zlib
+        >>> from ringleader import HashRing
+        >>> from ringleader.placement import moved
+        >>> names = ["cache-1", "cache-2", "cache-3"]
+        >>> old = FunctionLocator(lambda key: zlib.crc32(key.encode()) % 3, names)
+        >>> moved(old, HashRing(names), [f"user:{number}" for number in range(1000)])
+        KeyMovement(639 of 1000 keys move)
+
+    `moved`, `plan_phases` and bounded loads take it. It makes the function no faster. The adapters
+    of `ringleader.compat` need no wrapper, because those functions take them as they are.
+
+    The function gets each key as you gave it, which may be any object but None. The keys of an
+    array or of an Arrow column become Python's own `str`, `bytes` or `int`. **Its answers must not
+    change while a plan uses it**, so let it read a copy of a table that your program changes.
+
+    Under bounded loads, a key whose nodes are all full goes on to the nodes that follow its owner
+    in `nodes`.
+
+    Args:
+        function: returns the key's node as a name, or as an index into `nodes`. For replicas, it
+            returns a list or an iterator of those, with the owner first.
+        nodes: names, `Node` objects, or a mapping of names to weights. Their order is that of the
+            positions. Weights count only for bounded loads.
+
+    Raises:
+        SettingTypeError: `function` is not callable.
+        DuplicateNode, NodeError, NodeTypeError, WeightError: as `HashRing`.
+    """
+
+    def __init__(
+        self, function: Callable[..., object], nodes: Iterable[str | Node] | Mapping[str, float]
+    ) -> None:
+        if not callable(function):
+            raise SettingTypeError(f"function must be callable, not {type(function).__name__}")
+        self._function = function
+        listed = list(nodes) if isinstance(nodes, Iterator) else nodes
+        by_name = {node.name: node for node in sorted_nodes(listed)}
+        self._members = _Members(
+            [by_name[it.name if isinstance(it, Node) else it] for it in listed]
+        )
+
+    def _now(self) -> _Members:
+        return self._function.members() if isinstance(self._function, _Adapted) else self._members
+
+    def copy(self) -> Self:
+        """Return a locator with the same function and nodes."""
+        clone = copy(self)
+        if isinstance(self._function, _Adapted):  # it must not follow the adapter's changes
+            clone._function = _Adapted(copy(self._function.adapter)._ringleader_detached())
+        return clone
+
+    @property
+    def nodes(self) -> tuple[Node, ...]:
+        """All nodes, by position."""
+        return self._now().nodes
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of all nodes, by position."""
+        return self._now().names
+
+    def __len__(self) -> int:
+        return len(self.nodes)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} of {len(self)} nodes>"
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.names)
+
+    def __reversed__(self) -> Iterator[str]:
+        return reversed(self.names)
+
+    def _met(self, members: _Members, key: object, at: int = -1) -> Iterator[int]:
+        """The distinct positions that the function gives a key, which is at `at` in its column."""
+        if key is None:
+            raise _missing_key(at)
+        if not members.nodes:
+            raise EmptyRingError("there are no nodes to place keys on")
+        answer = self._function(key)
+        if isinstance(answer, Set) and len(answer) > 1:
+            raise NodeTypeError("the function has returned a set, which has no first node")
+        is_one = isinstance(answer, str | bytes) or not isinstance(answer, Iterable)
+        seen = set()
+        for node in [answer] if is_one else cast("Iterable[object]", answer):
+            if (position := members.position(node)) not in seen:
+                seen.add(position)
+                yield position
+
+    def _replicas(self, members: _Members, key: object, n: int | Replicas, at: int) -> list[int]:
+        count, met = _count_of(n), self._met(members, key, at)
+        if isinstance(n, Replicas) and (n.by_dc or n.spread != "node"):
+            chosen = n.choose(members.nodes[position] for position in met)
+            found = [members.positions[node.name] for node in chosen]
+        else:
+            found = list(islice(met, count))
+        if len(found) < count:
+            raise TooFewNodes(
+                f"{count} replicas were asked for, but the key {key!r:.80} has only {len(found)}; "
+                "let the function return a list of the key's nodes, or ask for fewer"
+            )
+        return found
+
+    def __getitem__(self, key: object) -> str:
+        """The name of the node that owns `key`."""
+        return self.get_nodes(key, 1)[0]
+
+    def get_node(self, key: object) -> str:
+        """The same as `locator[key]`."""
+        return self.get_nodes(key, 1)[0]
+
+    def get_nodes(self, key: object, n: int | Replicas) -> list[str]:
+        """The names of the first `n` distinct nodes of the key, or of those that a policy chooses.
+
+        Raises:
+            NodeNotFound, NodeTypeError: the function has returned something that is no node.
+            TooFewNodes: it has returned too few nodes.
+        """
+        members = self._now()
+        return [members.names[position] for position in self._replicas(members, key, n, -1)]
+
+    def _walk(self, key: object) -> Iterator[str]:
+        """All nodes of a positive weight, in the order in which bounded loads try them."""
+        members, seen = self._now(), []
+        for position in self._met(members, key):
+            seen.append(position)
+            yield members.names[position]
+        first, tried = seen[0] if seen else 0, set(seen)
+        for position in chain(range(first, len(members.nodes)), range(first)):
+            if position not in tried and members.nodes[position].weight > 0:
+                yield members.names[position]
+
+    def lookup(
+        self, keys: KeyColumn, out: NDArray[np.uint32] | None = None, threads: int = 1
+    ) -> NDArray[np.uint32]:
+        """The position of each key's owner. The function runs in one thread."""
+        return _into(out, self.lookup_replicas(keys, 1)[:, 0])
+
+    def lookup_replicas(
+        self,
+        keys: KeyColumn,
+        n: int | Replicas,
+        out: NDArray[np.uint32] | None = None,
+        threads: int = 1,
+    ) -> NDArray[np.uint32]:
+        """The positions of each key's replicas, with a row for each key."""
+        members, count = self._now(), _count_of(n)
+        if not members.nodes:
+            raise EmptyRingError("there are no nodes to place keys on")
+        if isinstance(n, Replicas):
+            n.check(members.nodes)
+        elif count > len(members.nodes):
+            raise TooFewNodes(f"n={count} nodes were asked for, but there are {len(members.nodes)}")
+        rows = [self._replicas(members, key, n, at) for at, key in enumerate(own_keys(keys))]
+        return _into(out, np.array(rows, np.uint32).reshape(-1, count))
+
+    def diff(
+        self, other: object, policy: Replicas | int | None = None, *, down: Iterable[str] = ()
+    ) -> NoReturn:
+        """Raise `SpaceError`, because a function has no ranges."""
+        raise SpaceError(
+            "a function has no ranges; moved(a, b, keys) of ringleader.placement tells which of "
+            "your keys move, and plan_phases(a, b) moves them"
+        )
+
+    def stats(self) -> NoReturn:
+        """Raise `SpaceError`, because only your keys can tell the shares of a function."""
+        raise SpaceError("a function has no exact shares; count the results of lookup(keys)")
+
+    def to_bytes(self) -> NoReturn:
+        """Raise `SettingError`. The locator can be pickled if its function can."""
+        raise SettingError("a function cannot be saved; pickle the locator instead")
+
+
+def _text(node: object) -> str:
+    return node.decode(errors="backslashreplace") if isinstance(node, bytes) else str(node)
+
+
+def _count_of(n: int | Replicas) -> int:
+    count = n.total if isinstance(n, Replicas) else checked_int("n", n)
+    if count < 1:
+        raise TooFewNodes(f"n={count} nodes were asked for; ask for at least 1")
+    return count
+
+
+def _into(out: NDArray[np.uint32] | None, found: NDArray[np.uint32]) -> NDArray[np.uint32]:
+    if out is None:
+        return found
+    check_out(out, found.dtype, found.shape, Column([]))
+    out[...] = found
+    return out
+
+
+def as_locator[Given](given: Given | Adapter) -> Given | BasicLocator:
+    """An adapter of `ringleader.compat` as a locator, and anything else as it is."""
+    return FunctionLocator(_Adapted(given), ()) if isinstance(given, Adapter) else given
+
+
+def not_a_locator(given: object) -> str:
+    """The end of a message for an argument that is no locator."""
+    kind = type(given)
+    if kind.__module__.startswith("ringleader.") and kind.__name__ != "Partitioner":
+        return f"not {kind.__name__}"
+    return (
+        f"not {kind.__name__}; for a placement of your own or of another library, pass "
+        "FunctionLocator(function, names) of ringleader.placement"
+    )
