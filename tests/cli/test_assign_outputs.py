@@ -108,7 +108,8 @@ def test_what_is_written_reads_back(run: Run, name: str) -> None:
     if name == "o.xlsx":
         pytest.importorskip("openpyxl")
     keys = b'=1+1\n007\n a \na\tb\nx\ry\x01\n_x000D_\n"\n'
-    assert run(*ASSIGN, "--spaces=keep", "-o", name, input=keys).exit_code == 0
+    done = run(*ASSIGN, "--spaces=keep", "--keep-formulas", "-o", name, input=keys)
+    assert done.exit_code == 0
     again = run("assign", name, "--column", "key", "--spaces=keep", "--nodes", "a", "-o", "-")
     assert again.stdout_bytes == run(*ASSIGN, "--spaces=keep", "-o", "-", input=keys).stdout_bytes
 

@@ -410,3 +410,69 @@ def test_a_damaged_workbook_is_no_traceback():
         with suppress(RingleaderError):
             read += bool(list(read_batches([Input("-", {})], how, io.BytesIO(data))))
     assert 25 < read < 275
+
+
+def refusal(run, args, data=None, output="-"):
+    result = run(*ASSIGN, *args.split(), "-o", output, input=data)
+    assert result.exit_code != 0
+    return " ".join(result.stderr.split())
+
+
+@pytest.mark.parametrize("key", ["1.2345678E7", "1,23457E+11", "1.23456789E+9", "-1.0E7"])
+def test_every_spelling_of_an_exponent_is_refused(run, key):
+    data = f"id;n\n{key};1\n"
+    assert "lost digits" in refusal(run, "- --column id", data)
+    assert placed(run, "- --column id --key-type bytes", data)[0] == expected(key)
+
+
+def test_a_decimal_comma_is_treated_as_a_point(run):
+    data = "id;n\n1001,0;1\n7;2\n"
+    assert "may be a whole number" in refusal(run, "- --column id", data)
+    assert placed(run, "- --column id --key-type text", data)[0] == expected("1001", "7")
+    others = ["1E7", "12e45", "1,000", "3,5", "a1.2e3"]
+    data = "id;n\n" + "".join(f"{key};1\n" for key in others)
+    assert placed(run, "- --column id", data)[0] == expected(*others)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-32"])
+def test_keys_as_written_are_decoded_by_their_mark(run, encoding):
+    data = "1.23457E+11\r\né\r\n".encode(encoding)
+    assert "--key-type bytes" in refusal(run, "-", data)
+    assert placed(run, "- --key-type bytes", data)[0] == expected("1.23457E+11", "é")
+
+
+@pytest.mark.parametrize("has_arrow", [True, False])
+@pytest.mark.parametrize("key", ["=1+1", "@SUM(A1)", "-2+3+cmd|x!A0", "+LOG10(5)", "+ЛЮФ(A1)"])
+def test_a_formula_is_written_to_a_file_only_by_choice(run, tmp_path, monkeypatch, key, has_arrow):
+    if not has_arrow:
+        monkeypatch.setattr("ringleader.cli.files.lines.find_spec", lambda name: None)
+    data, out = f"anna\n{key}\n", tmp_path / "out.csv"
+    assert "--keep-formulas" in refusal(run, "-", data, str(out))
+    assert not out.exists()
+    assert placed(run, "-", data)[0] == expected("anna", key)
+    for option, written in ("--keep-formulas", key), ("--guard-formulas", f"'{key}"):
+        placed(run, f"- --force {option}", data, str(out))
+        assert out.read_text("utf-8").splitlines()[2] == f"{written},{RING[key]}"
+    harmless = ["@anna", "+49 (30) 123", "+49(30)123", "-5", "-V1StGXR8_Z5", "f(x)|y", "a=b"]
+    placed(run, "- --force", "\n".join(harmless), str(out))
+    assert out.read_text("utf-8").splitlines()[1:] == [f"{it},{RING[it]}" for it in harmless]
+
+
+def test_formulas_in_kept_columns_and_headers_need_the_choice_too(run, tmp_path):
+    for data in ("id,note\na,=1+1\n", "id,=1+1\na,b\n"):
+        assert "formula" in refusal(run, f"- {KEEP}", data, str(tmp_path / "out.tsv"))
+
+
+@pytest.mark.parametrize("has_arrow", [True, False])
+def test_lines_are_text_for_the_flavor_pymemcache(run, tmp_path, monkeypatch, has_arrow):
+    from pymemcache.client.rendezvous import RendezvousHash
+
+    if not has_arrow:
+        monkeypatch.setattr("ringleader.cli.files.lines.find_spec", lambda name: None)
+    nodes = "".join(f'[[node]]\nname = "{name}"\n' for name in RING.names)
+    settings = '[ring]\nalgorithm = "rendezvous"\nflavor = "pymemcache"\n'
+    ring, theirs = tmp_path / "ring.toml", RendezvousHash(list(RING.names))
+    for choice, keys in ("", ["user:1", "user:2"]), ('other_keys = "text"\n', ["é1", "user:2"]):
+        ring.write_text(settings + choice + nodes, "utf-8")
+        result = run("assign", "-", "--ring", str(ring), "-o", "-", input="\n".join(keys))
+        assert result.stdout.splitlines()[1:] == [f"{key},{theirs.get_node(key)}" for key in keys]

@@ -72,7 +72,7 @@ def locators() -> dict[str, Any]:
 
 # --- the manual's table of the types of keys -----------------------------------------------------
 
-UUIDS = [uuid.UUID(int=7**number * 256 % 2**128) for number in range(35, 35 + ROWS)]
+UUIDS = [uuid.UUID(int=7**number * 256 % 2**128, version=4) for number in range(35, 35 + ROWS)]
 _RAW = [each.bytes for each in UUIDS]
 #: For each row of the table, columns of that type, each with the values that it stands for.
 COLUMNS: dict[str, list[tuple[Any, list[Any]]]] = {
