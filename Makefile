@@ -89,7 +89,7 @@ search: soak-set-up
 		-o faulthandler_timeout=0 $(ARGS)
 
 soak-set-up: build
-	@$(INSTALL) --group web --group lint --group docs
+	@$(INSTALL) --group web --group lint --group docs --group tooz
 	@.ci/frameworks --install
 	@.ci/kubernetes
 

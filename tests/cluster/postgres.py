@@ -18,25 +18,30 @@ from support.needs import give_up
 from support.ports import free_ports
 
 
+def programs() -> Path:
+    """The folder of PostgreSQL's programs."""
+    initdb = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)
+    if initdb is None:
+        give_up("Programs are missing: sudo apt-get install postgresql")
+    return initdb.parent
+
+
 @contextmanager
 def postgres() -> Iterator[str]:
     """The URL of an empty database."""
-    programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)
-    if programs is None:
-        give_up("Programs are missing: sudo apt-get install postgresql")
-    programs, (port,) = programs.parent, free_ports(1)
+    installed, (port,) = programs(), free_ports(1)
     user = "postgres" if os.geteuid() == 0 else None  # it refuses to run as root
     with tempfile.TemporaryDirectory() as folder:  # pytest's folders are closed to that user
         if user:
             shutil.chown(folder, user)
         options = {"user": user, "cwd": folder, "stdout": subprocess.DEVNULL}
-        initdb = [programs / "initdb", "-N", "-A", "trust", "-U", "postgres", "data"]
+        initdb = [installed / "initdb", "-N", "-A", "trust", "-U", "postgres", "data"]
         subprocess.run(initdb, check=True, **options)
         address = ["-h", "127.0.0.1", "-p", str(port)]
-        command = [programs / "postgres", "-D", "data", "-k", "", *address]
+        command = [installed / "postgres", "-D", "data", "-k", "", *address]
         with subprocess.Popen(command, **options) as server:
             try:
-                probe = [programs / "pg_isready", "-q", *address]
+                probe = [installed / "pg_isready", "-q", *address]
                 wait_until(lambda: subprocess.call(probe) == 0, "PostgreSQL has started")
                 yield f"postgresql://postgres@127.0.0.1:{port}/postgres"
             finally:

@@ -14,6 +14,7 @@ GO_SENTINEL = "/usr/share/gocode/src/github.com/FZambia/sentinel"
 #: The Debian package of each program or file.
 PACKAGES = {
     GO_SENTINEL: "golang-github-fzambia-sentinel-dev",  # it depends on redigo
+    "/usr/bin/python3": "python3",
     "/usr/share/java/curator-recipes.jar": "libcurator-recipes-java",
     "/usr/share/java/zookeeper.jar": "zookeeper",
     "bash": "bash",
