@@ -64,6 +64,27 @@ def test_one_key(compare: Compare, ring: str) -> None:
     )
 
 
+@pytest.mark.parametrize("hash_function", ["md5", "sha256"])
+def test_replicas_of_tooz(compare: Compare, hash_function: str) -> None:
+    keys, down = [key.encode() for key in user_keys(CALLS)], names(NODES)[:1]
+
+    def enter(name: str, built: Any) -> Contestant:
+        def replicas() -> list[set[str]]:
+            return [built.get_nodes(key, down, 3) for key in keys]
+
+        return Contestant(name, replicas, CALLS, answers=lambda: list(map(sorted, replicas())))
+
+    compare(
+        Case(
+            f"The drop-in for tooz with {hash_function}: 3 replicas of one key without one node, "
+            f"{NODES} nodes",
+            "call",
+            contestants("tooz", enter, hash_function=hash_function),
+            [Faster(2, "tooz")],
+        )
+    )
+
+
 @pytest.mark.parametrize("hash_fn", [None, "ketama"], ids=["default", "ketama"])
 def test_add_node(compare: Compare, hash_fn: str | None) -> None:
     def enter(name: str, built: Any) -> Contestant:

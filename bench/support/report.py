@@ -37,6 +37,7 @@ TITLES = {
     "formats": "The formats of other software",
     "clients": "Adapters for pymemcache and Kafka",
     "dropins": "The drop-ins for uhashring, hashring and tooz",
+    "custom": "Rings that programs have written for themselves",
     "engines": "Polars and DuckDB",
     "imports": "The time of an import",
     "churn": "Lookups while nodes come and go",
