@@ -49,6 +49,7 @@ COMMANDS = [
 ]
 #: Everything happens in small portions, so that there are several.
 SMALL = {
+    "output.CLIENT_OUTPUT_TURN_BYTES": 3000,
     "session.CLIENT_OUTPUT_TURN_BYTES": 3000,
     "session.CLIENT_STEP_COMMANDS": 3,
     "requests.CLIENT_STEP_COMMANDS": 3,

@@ -176,7 +176,7 @@ def test_many_subscribers_are_served_over_several_turns_in_order() -> None:
     publisher.state.pubsub.call_soon = turns.append
     publisher.send("PUBLISH", "c", "1")
     publisher.state.pubsub.publish(b"c", b"2")
-    assert 0 < sum(talk.session.output.has_bytes() for talk in talks) < 300
+    assert 0 < sum(bool(talk.session.output.chunks) for talk in talks) < 300
     assert publisher.commit() == []
     talks.pop().session.ending.close()
     while turns:

@@ -6,8 +6,8 @@ from ringleader.services.store.redis.session cimport RedisSession
 from ringleader.services.store.redis.stats cimport CommandStats
 from ringleader.services.store.redis.turn cimport TurnBudget
 
-# Once compiled, this constant is a C variable and not a module attribute.
-cdef int64_t _RECEIPT_BYTES
+# Once compiled, these constants are C variables and not module attributes.
+cdef int64_t SERVING, _RECEIPT_BYTES
 
 cdef bint _begins_with_get(bytes data) except -1
 

@@ -81,44 +81,33 @@ class Ending:
     """Ends a session, whose commands that have not begun are in `parser` and `backlog`.
 
     Attributes:
+        stage, input: see the tables above.
         repeatable_write: the slot of the last repeatable transaction (`disconnects.py`), and
         first_write: that of the first other write, both since the connection was last idle.
     """
 
     __slots__ = (
         "_backlog",
-        "_input",
         "_parser",
         "_session",
-        "_stage",
         "first_write",
+        "input",
         "repeatable_write",
+        "stage",
     )
 
     def __init__(
         self, session: Session, parser: RequestParser, backlog: deque[list[bytes]]
     ) -> None:
         self._session, self._parser, self._backlog = session, parser, backlog
-        self._stage, self._input = SERVING, OPEN
+        self.stage, self.input = SERVING, OPEN
         self.first_write: ReplySlot | None = None
         self.repeatable_write: ReplyWaiter | None = None
-
-    def is_closing(self) -> bool:
-        """Return whether no further command begins."""
-        return self._stage != SERVING
-
-    def has_input_ended(self) -> bool:
-        """Return whether no further command arrives."""
-        return self._input != OPEN
-
-    def is_lost(self) -> bool:
-        """Return whether no reply can be sent any more."""
-        return self._input == LOST
 
     @property
     def is_finished(self) -> bool:
         """Return whether the session is closing and has no replies left to send."""
-        return self.is_closing() and self._session.output.is_done()
+        return self.stage != SERVING and self._session.output.is_done()
 
     @property
     def may_repeat_a_write(self) -> bool:
@@ -130,7 +119,7 @@ class Ending:
 
     def stop_beginning(self) -> None:
         """Begin no more commands."""
-        self._stage = max(self._stage, FINISHING)
+        self.stage = max(self.stage, FINISHING)
 
     def finish(self) -> None:
         """Drop the commands that have not begun, answer the others, and close, as QUIT asks."""
@@ -149,7 +138,7 @@ class Ending:
             count += len(parser.take())
         session.state.dropped_commands += count
         session.admission.note_departure()
-        self._stage = max(self._stage, GIVEN_UP)
+        self.stage = max(self.stage, GIVEN_UP)
         self.finish()
         session.state.router.abandon(session.origin)
         return count
@@ -157,7 +146,7 @@ class Ending:
     def close(self) -> None:
         """End the session at once. Nothing more is executed, and late replies are dropped."""
         session, state = self._session, self._session.state
-        self._stage, session.origin.is_closed = CLOSED, True
+        self.stage, session.origin.is_closed = CLOSED, True
         state.accept_queue.senders.discard(session.id)
         state.unauthenticated.pop(session.id, None)
         session.is_awake = True  # so that `wake` is not called any more
@@ -191,7 +180,7 @@ class Ending:
         that reads no replies is still served."""
         session, output = self._session, self._session.output
         session.encode_ready()
-        if self.has_input_ended() or self.is_closing() or not session.options.replying:
+        if self.input != OPEN or self.stage != SERVING or not session.options.replying:
             return
         if output.pending and self._has_only_repeatable_writes():
             self.disconnect(Disconnect(UNCERTAIN.text))
@@ -216,7 +205,7 @@ class Ending:
 
     def _closes_in_place_of(self, error: ReplyError) -> bool:
         session, first = self._session, self.first_write
-        if self._stage == GIVEN_UP and not self.is_lost():  # it may still read its errors
+        if self.stage == GIVEN_UP and self.input != LOST:  # it may still read its errors
             return False
         if not is_unexecuted(error):
             return self._has_only_repeatable_writes()
@@ -251,7 +240,7 @@ class Ending:
         """
         session, state = self._session, self._session.state
         is_waiting = session.output.pending or self._backlog or self._parser.more
-        if not (is_waiting and session.options.replying) or self.has_input_ended():
+        if not (is_waiting and session.options.replying) or self.input != OPEN:
             return
         waited_s = state.clock_s() - max(session.last_s, read_since_s)
         if max(known_s, waited_s - state.router.unpolled_s) < CLIENT_GIVE_UP_SECONDS:
@@ -265,8 +254,8 @@ class Ending:
     def end(self) -> None:
         """Note the end of the client's input: answer all received commands, and then close."""
         session = self._session
-        self._input = max(self._input, ENDED)
-        if not self.is_closing():
+        self.input = max(self.input, ENDED)
+        if self.stage == SERVING:
             session.state.accept_queue.senders.add(session.id)
         if session.blocker is not None and not session.state.blocking.is_stopping:
             self.close()  # the client has gone, so it must not get an element
@@ -275,7 +264,7 @@ class Ending:
     def lose_socket(self) -> None:
         """Go on with the received writes although no reply can be sent, and then close."""
         session = self._session
-        self._input, session.output.dropped_count = LOST, 0
+        self.input, session.output.dropped_count = LOST, 0
         session.admission.is_output_blocked, session.is_tracked = False, True
         session.state.pubsub.drop(session)
         self.end()

@@ -6,23 +6,22 @@ from ringleader.services.store.redis.admission cimport Admission
 
 # Once compiled, these names are C variables and not module attributes.
 cdef Py_ssize_t _SHORT_BYTES
-cdef object BULK_HEADS, OK
+cdef object BULK_HEADS
 
 
 @cython.final
 cdef class Output:
-    cdef list _out, _held
+    cdef readonly list chunks
+    cdef list _held
     cdef public int64_t size, long_reply_bytes, pushed_bytes, dropped_count
     cdef readonly object pending, long_reply
     cdef public object dropped_error
     cdef object _long_rest
     cdef Admission _admission
 
-    cpdef bint has_bytes(self) except -1
     cpdef bytes take(self)
     cpdef push(self, data)
     cdef release_pushed(self)
-    cdef append_status(self, reply, int protocol)
     @cython.locals(size=Py_ssize_t, out=list)
     cdef bint append_short(self, reply, int protocol) except -1
     @cython.locals(kind=object, out=list)

@@ -7,7 +7,7 @@ from collections import deque
 from typing import Final
 
 from ringleader.limits import CLIENT_OUTPUT_TURN_BYTES
-from ringleader.runtime.base.replies import BULK_HEADS, NULLS, OK, Reply, ReplyError, encode
+from ringleader.runtime.base.replies import BULK_HEADS, NULLS, Reply, ReplyError, encode
 from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.groups.shedding import ABANDONED
 from ringleader.services.store.redis.admission import Admission
@@ -25,7 +25,7 @@ class Output:
 
     Attributes:
         pending: the slots of the commands in flight, oldest first.
-        size: the bytes of the encoded replies, without most short ones.
+        chunks, size: the encoded replies that wait for `take`, and the bytes of the longer ones.
         long_reply, long_reply_bytes: the reply that is partly sent, and its memory.
         pushed_bytes: the memory of the pushed messages that `take` has not returned yet.
         dropped_count: the dropped commands, each of which gets `dropped_error` after `pending`.
@@ -35,7 +35,7 @@ class Output:
         "_admission",
         "_held",
         "_long_rest",
-        "_out",
+        "chunks",
         "dropped_count",
         "dropped_error",
         "long_reply",
@@ -50,20 +50,16 @@ class Output:
         self.pending: deque[ReplySlot] = deque()
         self.size = self.long_reply_bytes = self.pushed_bytes = self.dropped_count = 0
         self.dropped_error = ABANDONED
-        self._out: list[bytes] = []
+        self.chunks: list[bytes] = []
         #: The pushed messages that wait for room in the socket, or for the end of a long reply.
         self._held: list[bytes] = []
         self.long_reply: LongReply | None = None
         #: The slot for the rest of that reply.
         self._long_rest: ReplySlot | None = None
 
-    def has_bytes(self) -> bool:
-        """Return whether encoded replies are waiting for `take`."""
-        return bool(self._out)
-
     def is_done(self) -> bool:
         """Return whether no reply is left to send."""
-        return not (self.pending or self._out or self.dropped_count)
+        return not (self.pending or self.chunks or self.dropped_count)
 
     def take(self) -> bytes:
         """Remove and return the encoded replies, which the caller writes to the socket."""
@@ -75,8 +71,8 @@ class Output:
             room = CLIENT_OUTPUT_TURN_BYTES // (len(self.dropped_error.text) + 3)
             self.append_errors(self.dropped_error, count := min(self.dropped_count, room))
             self.dropped_count -= count
-        data = b"".join(self._out)
-        self._out.clear()
+        data = b"".join(self.chunks)
+        self.chunks.clear()
         self.size = 0
         return data
 
@@ -91,19 +87,12 @@ class Output:
         if not self._admission.is_output_blocked and not (
             self.pending and self.pending[0] is self._long_rest
         ):
-            self._out += self._held
+            self.chunks += self._held
             self._held.clear()
-
-    def append_status(self, reply: str, protocol: int) -> None:
-        """Append a status, such as OK."""
-        if reply == OK:
-            self._out.append(b"+OK\r\n")
-        else:
-            encode(reply, protocol, self._out)
 
     def append_errors(self, error: ReplyError, count: int) -> None:
         """Append the same error for so many commands."""
-        self._out.append(f"-{error.text}\r\n".encode() * count)
+        self.chunks.append(f"-{error.text}\r\n".encode() * count)
 
     def append_short(self, reply: Reply, protocol: int) -> bool:
         """Append a short string, a null or an integer to the output. Return False, and do nothing,
@@ -112,14 +101,14 @@ class Output:
             size = len(reply)
             if size >= _SHORT_BYTES:
                 return False
-            out = self._out
+            out = self.chunks
             out.append(BULK_HEADS[size])
             out.append(reply)
             out.append(b"\r\n")
         elif reply is None:
-            self._out.append(NULLS[protocol])
+            self.chunks.append(NULLS[protocol])
         elif type(reply) is int:
-            encode(reply, protocol, self._out)
+            encode(reply, protocol, self.chunks)
         else:
             return False
         return True
@@ -131,7 +120,7 @@ class Output:
         Raises:
             CommandError: a long reply broke off.
         """
-        out, kind = self._out, type(reply)
+        out, kind = self.chunks, type(reply)
         start = len(out)
         if kind is bytes or (kind is not LongReply and room_after(reply) >= 0):
             encode(reply, protocol, out)
@@ -166,5 +155,5 @@ class Output:
 
     def clear(self) -> None:
         """Drop the encoded replies and the pushed messages."""
-        self._out.clear()
+        self.chunks.clear()
         self._held.clear()

@@ -12,11 +12,10 @@ cdef class Workers:
 
 @cython.final
 cdef class Reserve:
-    cdef Workers _workers
-    cdef int64_t _version
+    cdef Workers workers
+    cdef int64_t version
     cdef bint _has_right
     cdef object _origin, _key, _popped
 
-    cdef refresh(self)
     @cython.locals(workers=Workers)
-    cdef _update(self)
+    cdef update(self)

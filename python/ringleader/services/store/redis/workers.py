@@ -37,41 +37,37 @@ class Workers:
 class Reserve:
     """Keeps `origin.has_reserve` of one connection up to date."""
 
-    __slots__ = ("_has_right", "_key", "_origin", "_popped", "_version", "_workers")
+    __slots__ = ("_has_right", "_key", "_origin", "_popped", "version", "workers")
 
     def __init__(self, workers: Workers, origin: Origin, host: str) -> None:
-        self._workers, self._origin, self._key = workers, origin, (0, host)
-        self._has_right, self._version = False, -1
+        self.workers, self._origin, self._key = workers, origin, (0, host)
+        self._has_right, self.version = False, -1
         self._popped: set[tuple[int, str]] = set()
 
-    def refresh(self) -> None:
-        """Follow the changes since the last call. Call this before commands begin."""
-        if self._version != self._workers.version:
-            self._update()
-
-    def _update(self) -> None:
-        workers, self._version = self._workers, self._workers.version
+    def update(self) -> None:
+        """Follow `workers`. Call this before commands begin, if its version is not `version`."""
+        workers, self.version = self.workers, self.workers.version
         is_worker = self._key in workers.counts and not workers.is_reserved
         self._origin.has_reserve = self._has_right or is_worker
 
     def use_right(self, has_right: bool) -> None:
         """Follow the right `reserve` of the client's user."""
         self._has_right = has_right
-        self._update()
+        self.update()
 
     def select(self, database: int) -> None:
         """Follow the client to a database."""
         self._key = database, self._key[1]
-        self._update()
+        self.update()
 
     def note_pop(self) -> None:
         """Count the client's host as that of a worker in its database, until `close`."""
         if self._key not in self._popped:
             self._popped.add(self._key)
-            self._workers.add(self._key, 1)
-            self._update()
+            self.workers.add(self._key, 1)
+            self.update()
 
     def close(self) -> None:
         """Note that the connection has closed."""
         while self._popped:
-            self._workers.add(self._popped.pop(), -1)
+            self.workers.add(self._popped.pop(), -1)
