@@ -9,12 +9,15 @@ import sys
 from dataclasses import replace
 from functools import partial
 from typing import Any
+from unittest import mock
 
 from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
+from ringleader.runtime.config.cluster import Limits
 from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.groups.routing import PENDING
 from ringleader.runtime.groups.sessions import Session
 from ringleader.runtime.routing import abandoning
 from ringleader.runtime.routing.requests import Requests, _Session
@@ -22,15 +25,17 @@ from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.blocked import BlockedCommand, BlockedCommands
+from ringleader.services.store.redis.disconnects import is_repeatable
 from ringleader.services.store.redis.peer_watch import PeerWatch
 from ringleader.services.store.redis.receipts import Receipts
 from ringleader.services.store.redis.redelivery import Redelivery
 from ringleader.services.store.service import StoreService
 from ringleader.sim.nemesis import Decision
 from ringleader.sim.runner import SECOND, Settings, run
+from ringleader.sim.scenarios.cluster import operator
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.queues.calls import Kind, QueueCall
+from ringleader.sim.scenarios.queues.calls import POPS, Kind, QueueCall
 from ringleader.sim.scenarios.queues.clients import QUEUES, QueueConnection
 from ringleader.sim.scenarios.queues.redelivery import check_redelivery
 from ringleader.sim.scenarios.queues.retries import RetryScenario
@@ -131,11 +136,10 @@ class Recording(RedeliveryScenario):
             self._strike(worker)
             return
         if self.clients.calls and not (worker and worker.unanswered):
-            for node in self.clients.nodes():  # the worker's other connections
-                other = self.clients.connect(node, self.clients.random, QUEUES[0])
-                node.later(0, other.send, [Kind.READ], 0)
             worker = self.clients.connect(self.clients.nodes()[0], self.clients.random, QUEUES[0])
-            worker.node.later(0, worker.send, [Kind.PUSH, Kind.POP], 0)
+            worker.node.later(
+                0, worker.send, [Kind.BLOCKING_POP, Kind.PUSH, Kind.BLOCKING_POP], 0.001
+            )
         self.clock.after(SECOND // 20, self._look, worker)
 
     def _strike(self, worker: QueueConnection) -> None:
@@ -155,7 +159,7 @@ class Recording(RedeliveryScenario):
             check_redelivery(history, calls, has_faults=True)
             assert self._pop is not None
             returned = {history.states[at][0] for at in history.returns}
-            if (self._pop.reply in returned) == self.keeps_job:
+            if (self._pop.reply[1] in returned) == self.keeps_job:
                 fate = "returns" if self.keeps_job else "stays away"
                 self.checker.violate(17, f"the element of {self._pop} {fate}")
 
@@ -168,19 +172,94 @@ class LongJob(Recording):
     keeps_job = True
 
 
-class Bystander(Recording):
-    """The node that falls silent has no client, so the worker has recorded its job, and leaves."""
-
-    is_cut = keeps_job = True
+class Ordinary(RedeliveryScenario):
+    """Clients with one plain URL use the leader of database 1, and nodes have their default
+    patience. There are no other clients, and no faults but those of `_play`."""
 
     def __init__(self, settings: Settings) -> None:
-        super().__init__(settings)
-        connect = self.clients.connect
-        self.clients.connect = lambda node, *rest: connect(self.site.running()[0], *rest)
+        super().__init__(replace(settings, only=(), duration_us=12 * SECOND))
+        self.clients.start = lambda count: self.clock.after(SECOND, self._begin)
 
-    def _strike(self, worker: QueueConnection) -> None:
-        super()._strike(worker)
-        worker.node.later(0, worker.close)
+    def play(self) -> None:
+        with mock.patch.object(operator, "COMMAND_TIMEOUT_S", Limits().patience_ms / 1000):
+            super().play()
+
+    def _begin(self, _: object) -> None:
+        self.own = self.site.nodes[self.checker.leader(self.checker.map.databases[1].number)]
+        self.others = [it for it in self.site.running() if it is not self.own]
+        self._play()
+
+    def _play(self) -> None:
+        raise NotImplementedError
+
+    def _connect(self, node: Computer | None = None) -> QueueConnection:
+        return self.clients.connect(node or self.own, self.random, QUEUES[0])
+
+    def _send(self, delay_s: float, kind: Kind, *, resets: bool = False) -> QueueConnection:
+        """Let a client connect for one call."""
+        connection = self._connect()
+        connection.is_short_lived, connection.resets = True, resets
+        self.own.later(round(delay_s * SECOND), connection.send, [kind], 10)
+        return connection
+
+    def _check_calls(self, history: Any, calls: Any) -> None:
+        if history.queue.database:
+            check_redelivery(history, calls, has_faults=False)
+
+
+class Crowd(Ordinary):
+    """Each client connects for one pop, while another node with clients crashes."""
+
+    def _play(self) -> None:
+        other = self.others[0]
+        other.later(0, self._connect(other).send, [Kind.READ], 0)
+        self.clock.after(2 * SECOND, other.crash, 5 * SECOND)
+        for number in range(20):
+            self._send(number / 4, Kind.PUSH)
+            self._send(number / 4 + 0.1, POPS[number % 2])
+
+
+class Resetting(Ordinary):
+    """A client waits for seconds, reads its element, and closes with a reset."""
+
+    def _play(self) -> None:
+        self._send(0, Kind.BLOCKING_POP, resets=True)
+        self._send(3, Kind.PUSH)
+
+
+class StalledDisks(Ordinary):
+    """All disks stall for 6 s. A client sends its push again after 5 s, as redis-py does."""
+
+    def _play(self) -> None:
+        self._send(0, Kind.PUSH)
+        for node in self.site.running():
+            self.clock.after(SECOND, lambda disk: disk.hang(), node.disk)
+            self.clock.after(7 * SECOND, lambda disk: disk.resume(), node.disk)
+        self.own.later(6_100_000, self._time_out, self._send(1.1, Kind.PUSH))
+
+    def _time_out(self, connection: QueueConnection) -> None:
+        (call,) = connection.calls
+        if call.reply is PENDING:
+            connection.close()
+            self._connect().write([(replace(call), call.commands(0))])
+
+
+class Outage(Ordinary):
+    """The majority is gone for 6 s, while Celery records a job. It would exit on an error."""
+
+    def _play(self) -> None:
+        self._send(0, Kind.PUSH)
+        self.clock.after(SECOND, lambda _: self.nemesis.isolate(self.own.id, 6 * SECOND))
+        self.own.later(SECOND + 1000, self._record)
+
+    def _record(self) -> None:
+        self._call = QueueCall(b"record", self.own.id, self.clock.now_us, Kind.READ, QUEUES[0])
+        commands = "MULTI", "ZADD unacked_index 1 tag", "HSET unacked tag job", "EXEC"
+        self._connect().write([(self._call, [it.encode().split() for it in commands])])
+
+    def check(self) -> None:
+        if self._call.reply is not PENDING:
+            self.checker.violate(7, f"Celery's worker exits on {self._call.reply}")
 
 
 class Peak(RetryScenario):
@@ -290,6 +369,13 @@ MUTANTS = {
         FAULTS, RecordingCutOff),
     "long-job-returns-after-a-failure": Mutant(
         "17", Redelivery._verdict, "if not receipts.is_open:", "if True:", FAULTS, LongJob),
+    "any-pop-is-in-doubt": Mutant(
+        "17", Redelivery._verdict, "if host is None:",
+        "receipts.second_pop_s = 0\n        if False:", "none", Crowd),
+    "reset-acknowledges-nothing": Mutant(
+        "17", Receipts.transport_closed, "if self.is_open and", "if False and", "none", Resetting),
+    "record-of-a-job-gets-an-error": Mutant(
+        "7", is_repeatable, "return name in _REPEATABLE or", "return", "none", Outage),
     "delivery-is-never-confirmed": Mutant(
         "12", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
         RedeliveryScenario),

@@ -12,13 +12,16 @@ import pytest
 from sim.scenarios.queues.queue_mutants import (
     MUTANTS,
     TABLE,
-    Bystander,
+    Crowd,
     CutOff,
     LongJob,
+    Outage,
     Peak,
     Recording,
     RecordingCutOff,
+    Resetting,
     Splitting,
+    StalledDisks,
     Unconfirmed,
     settings,
 )
@@ -101,6 +104,7 @@ def test_with_redelivery_no_element_is_lost(faults: str) -> None:
     for seed in seeds(range(1, 5), soak=100):
         total.add(sound(replace(settings(seed, faults), clients=8), RedeliveryScenario))
     assert total.coverage["deliveries confirmed"]
+    assert total.coverage["short-lived connections that reset"]
     assert total.coverage["elements redelivered"] or faults == "none"
 
 
@@ -144,10 +148,24 @@ def test_an_unconfirmed_element_returns_after_all_nodes_have_crashed(seed: int) 
     assert sound(settings(seed), Unconfirmed).coverage["crashes"] > 3
 
 
-@pytest.mark.parametrize("story", [Recording, RecordingCutOff, LongJob, Bystander])
+@pytest.mark.parametrize("story", [Recording, RecordingCutOff, LongJob])
 def test_a_job_returns_only_if_its_worker_leaves_after_another_node_has_failed(story) -> None:
     for seed in seeds(range(1, 3), soak=20):
         sound(settings(seed), story)
+
+
+@pytest.mark.parametrize(
+    ("story", "event", "count"),
+    [
+        (Crowd, "deliveries confirmed", 20),
+        (Resetting, "short-lived connections that reset", 1),
+        (StalledDisks, "replies -UNCERTAIN", 1),
+        (Outage, "connections closed by their node", 1),
+    ],
+)
+def test_ordinary_clients_repeat_nothing_and_outlive_an_outage(story, event, count) -> None:
+    for seed in seeds(range(1, 3), soak=20):
+        assert sound(settings(seed, "none"), story).coverage[event] == count
 
 
 @pytest.mark.soak
