@@ -79,7 +79,7 @@ def _age(first: float, second: float, faults: Sequence[Fault]) -> float:
     return min(ages, default=math.inf)
 
 
-def _is_held(name: str, token: str, stored: str) -> bool:
+def is_held(name: str, token: str, stored: str) -> bool:
     """Return whether a framework has recorded a job as taken. RQ then notes its worker in it."""
     values = [it for it in stored.split("], [") if token in it]
     return any(name != "rq" or re.search(r"b'[0-9a-f]{32}'", it) for it in values)
@@ -112,7 +112,7 @@ def _jobs(application: Application, stored: str, faults: Sequence[Fault]) -> Job
             if ages[-1] > 1:
                 _explain(f"{token} was {ages[-1]:.2f} s old, and came again:", events, faults)
         if token in acknowledged and not runs:
-            held.append(_is_held(application.name, token, stored))
+            held.append(is_held(application.name, token, stored))
             _explain(f"{token} is {'held' if held[-1] else 'lost'}:", events, faults)
     counts = len(acknowledged), held.count(False), sum(held), twice, len(ages)
     return Jobs(*counts, max(ages, default=0))

@@ -49,6 +49,8 @@ def kill(process: subprocess.Popen[bytes]) -> None:
 class Application:
     """`urls` says where the clients of each datacenter connect. The workers are in the first."""
 
+    commands = WORKERS
+
     def __init__(
         self, framework: str, directory: Path, urls: dict[str, str], network: Network | None = None
     ) -> None:
@@ -71,11 +73,15 @@ class Application:
             "PYTHONPATH": str(Path(__file__).parent),
         }
         log = self.directory / f"{self.framework}-{name}.log"
-        return launch([PYTHON, "-m", *arguments.split()], log, variables, namespace)
+        return launch(self._command(arguments.split()), log, variables, namespace)
+
+    def _command(self, words: list[str]) -> list[str | Path]:
+        """Return the command that runs a module with its arguments."""
+        return [PYTHON, "-m", *words]
 
     def keep_workers(self) -> None:
         """Start the workers that do not run, as a supervisor would, and count those that exited."""
-        command, count = WORKERS[self.framework]
+        command, count = self.commands[self.framework]
         for number in range(count):
             if worker := self.workers.get(number):
                 if worker.poll() is None:

@@ -34,6 +34,12 @@ elif FRAMEWORK == "dramatiq":
 
     dramatiq.set_broker(RedisBroker(url=URL))
     enqueue = dramatiq.actor(work).send
+elif FRAMEWORK == "huey":
+    from huey import RedisHuey
+
+    huey = RedisHuey("jobs", url=URL)
+    work.__module__ = "jobs"  # Huey names a job by its module, which the producer runs as __main__
+    enqueue = huey.task()(work)
 else:
     from functools import partial
 

@@ -15,7 +15,7 @@ from support.needs import give_up
 
 sys.path.append(str(ROOT))
 
-from bench.failover import clients, manual, redelivery, trial
+from bench.failover import clients, manual, ordinary, redelivery, trial
 from bench.failover.trial import FAULTS, Outcome
 
 
@@ -56,6 +56,15 @@ def test_no_job_is_lost_while_the_workers_node_fails(tmp_path: Path, part: str) 
         print(name, jobs)
         assert jobs.acknowledged > jobs.held
         assert jobs.lost == 0
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("fault", ordinary.FAULTS)
+def test_clients_at_their_defaults_lose_and_repeat_nothing(tmp_path: Path, fault: str) -> None:
+    require(["celery", "sidekiq"])
+    counts = ordinary.run(tmp_path, fault, rounds=2)
+    assert all(it.done for it in counts.values()), counts
+    assert ordinary.broken_promises(fault, counts) == []
 
 
 @pytest.mark.soak
