@@ -1,44 +1,60 @@
 # cython: auto_pickle=False
 """Decides whether a Redis connection may begin another command, and whether its socket is read.
 
-A connection has one *state* towards the gates (`gate.py`). It concerns only writes, and only while
-more than `CLIENT_SHORT_BYTES` of its commands are outstanding.
+A gate bounds the bytes that all connections have in flight to a shard (`gate.py`), and each
+connection has one *state* towards the gates. The state concerns only writes, and only while more
+than `CLIENT_SHORT_BYTES` of the connection's commands are outstanding, so a small write never waits
+behind a bulk load.
 
-    OPEN       its next write must ask the gate
-    WAITING    it is in the gate's queue, and begins nothing
-    ONE        it may begin one write, and keeps its place in the queue
-    ADMITTED   it may begin the input that had arrived at its admission, which counts at the gate
-    COVERED    the same, but that input does not count, because it may not begin soon. It only keeps
-               the room of its answered writes, until the next ones take it or a hold prevents that
+    OPEN       Its next write must ask the gate.
+    WAITING    It is in the gate's queue, and begins nothing.
+    ONE        It may begin one write, and keeps its place in the queue. The reply keeps its client
+               from timing out.
+    ADMITTED   It may begin all the input that had arrived when it was admitted. The gate reserves
+               room for that input.
+    COVERED    It may still begin that input, but something else makes it wait, such as a slow read.
+               So it has given its reserved room back, for other connections to use.
+
+A COVERED connection would lose its turn if others took the room that its own writes set free. So
+when one of its writes is answered, it reserves that write's bytes again for its next writes. It
+gives those bytes back when a hold keeps it from beginning. Example: a pipeline alternates between
+SET and LRANGE. When 64 KiB of its SETs are answered, those 64 KiB go to its next SETs, and not to
+the first connection in the queue.
 
     from                event                                                   to
     OPEN                a write finds room                                      ADMITTED
-    OPEN                a write finds none                                      WAITING
+    OPEN                a write finds no room                                   WAITING
     any in the queue    the gate has room, and it is this connection's turn     ADMITTED
     WAITING             the gate has room, and the client has heard nothing     ONE
     WAITING             its pipeline becomes long, and so needs the other gate  OPEN
-    ONE                 that write begins, or a hold prevents it                OPEN
+    ONE                 its one write begins, or a hold prevents that           OPEN
     ADMITTED, COVERED   it first lacks room for replies, and becomes *paced*    OPEN
     ADMITTED            a hold begins, or a slow read does                      COVERED
     ADMITTED, COVERED   later input is parsed, or a write may not continue      OPEN
     any                 the connection selects another database                 OPEN
     any                 no input is left, or the command or the output blocks   OPEN
 
-A connection stays paced until it leaves the gate by the last row. While it is ADMITTED or COVERED,
-its input then also counts among that of the paced pipelines, unless a command runs alone.
+Each database has one gate for the pipelines above `CLIENT_LONG_BYTES`, and another for the shorter
+ones, so that an application does not queue behind a bulk load.
 
-In each state, no command begins during a *hold*:
+A paced connection must ask the gate again, under rule 4 of `gate.py`, and stays paced until the
+event of the table's last row. While it is ADMITTED or COVERED, its input that has not begun counts
+in the gate's sum for paced pipelines. That input does not count while one of its commands runs
+alone, because that command may take long.
+
+Whatever the state, no command begins during a *hold*:
 
     hold                  begins when                           ends when
     is_at_barrier         a command waits for the earlier ones  replies have come
-    awaits_reply          a command must run alone              it is answered
-    is_output_blocked     the socket's write buffer is full     that has drained
+    awaits_reply          a command must run alone              that command is answered
+    is_output_blocked     the socket's write buffer is full     that buffer has drained
     its own limits        too many commands, bytes or reserved  replies have come
                           replies (`flow.py`) are in flight
-    the users             the node may have missed a change     it has confirmed them
+    the users             the node may have missed a change     the node has confirmed its users
 
-Two things only delay a connection. It yields when its slice of the event loop is over (`turn.py`),
-or it has encoded enough for one write. And its socket is not read while it `is_throttled`
+Two further things delay a connection without being holds. It yields to others when its slice of the
+event loop is over (`turn.py`), or when it has encoded enough replies for one write to its socket.
+And its socket is not read while it `is_throttled`, because clients use too much memory
 (`memory_limiter.py`).
 """
 

@@ -1,14 +1,18 @@
 # cython: auto_pickle=False
 """Bounds the replies that Redis connections have asked for, and not yet received.
 
-The size of a reply is not known in advance, so a command in flight *reserves* as much as the
-connection's recent replies have taken. A connection has a few bytes of its own for that, and takes
-more from a pool that all connections of the node share. Without room, its next command waits.
+The size of a reply is not known in advance, so a command in flight *reserves* as many bytes as the
+connection's recent replies have taken. A connection has a few bytes of its own for reservations,
+and takes more from a pool that all connections of the node share. If neither has room, the
+connection's next command waits. Example: a pipeline of 1,000 GETs of 1 MB values has only a few of
+them in flight at a time.
 
-A reservation begins large, and halves with each round of replies that were short and came soon. So
-a pipeline of slow commands does not fill its shard's queue either.
+The reservation for one command begins large, and halves with each round of replies that were short
+and came soon. So a pipeline of slow commands, such as scripts, keeps large reservations, and does
+not fill its shard's queue either.
 
-Simple writes have short replies, and reserve nothing. `gate.py` bounds those of all connections.
+Simple writes have short replies, and reserve nothing. `gate.py` bounds the writes of all
+connections.
 """
 
 from __future__ import annotations
