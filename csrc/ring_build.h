@@ -11,6 +11,10 @@
 void rl_ring_node_tokens(const rl_hasher *hasher, uint64_t node_hash, uint64_t first, size_t count,
                          uint64_t *tokens);
 
+/* Sort `count` hashed tokens with the ids of their owners.  `scratch` has 20 bytes for each, and
+ * 8 more, and is aligned to 8 bytes.  Tokens that crowd together would take quadratic time. */
+void rl_ring_sort_points(uint64_t *tokens, uint32_t *ids, size_t count, void *scratch);
+
 /* The nodes of a new ring, in the order of their names, which equal tokens keep.  A node's id is
  * its index here. */
 typedef struct rl_ring_nodes {

@@ -6,6 +6,7 @@ cdef extern from "ring_build.h" nogil:
     void rl_ring_node_tokens(
         const rl_hasher *hasher, uint64_t node_hash, uint64_t first, size_t count, uint64_t *tokens
     ) noexcept
+    void rl_ring_sort_points(uint64_t *tokens, uint32_t *ids, size_t count, void *scratch) noexcept
     ctypedef struct rl_ring_nodes:
         size_t count
         const uint32_t *point_counts

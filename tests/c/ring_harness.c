@@ -427,6 +427,7 @@ static void one_history(int style, uint32_t start_bits, uint32_t slice_bits, int
     check_ring(&now, 1);
     rl_ring spare = {0};
     static uint64_t changes[POINTS_MAX], before[POINTS_MAX];
+    static uint32_t ids[POINTS_MAX];
     size_t change_count, before_count = 0;
 
     for (int step = 0; step < steps; step++) {
@@ -479,13 +480,12 @@ static void one_history(int style, uint32_t start_bits, uint32_t slice_bits, int
             spare.slices = NULL;
         }
         /* Ranks are those of the new state: a node that comes has one. */
-        if (insert) {
-            ranks_of(ranks);
-            rl_ring_insert(&next, &now, changes, change_count, id, ranks);
-        } else {
-            CHECK(rl_ring_remove(&next, &now, changes, change_count, id) == 0, "points not found");
-            ranks_of(ranks);
-        }
+        ranks_of(ranks);
+        for (size_t i = 0; i < change_count; i++) ids[i] = id;
+        const rl_points changed = {change_count, changes, ids}, none = {0};
+        CHECK(rl_ring_replace(&next, &now, insert ? none : changed, insert ? changed : none,
+                              ranks) == 0,
+              "points not found");
         if (slice_bits) {
             if (recycled) {
                 rl_ring_patch_slices(&next, before, before_count);
@@ -504,7 +504,8 @@ static void one_history(int style, uint32_t start_bits, uint32_t slice_bits, int
         uint64_t absent = draw(UNIFORM) | 1;
         rl_ring scratch = ring_alloc(next.count, start_bits, 0);
         if (points[model_find(absent) % point_count].token != absent)
-            CHECK(rl_ring_remove(&scratch, &next, &absent, 1, id) == -1, "an absent point");
+            CHECK(rl_ring_replace(&scratch, &next, (rl_points){1, &absent, &id}, none, ranks) == -1,
+                  "an absent point");
         ring_free(&scratch);
         ring_free(&spare);
         spare = now;

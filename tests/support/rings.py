@@ -38,7 +38,8 @@ def changing_ring(module: ModuleType) -> Any:
 
         def _splice(self, lo: int, hi: int, new: Any, count: int) -> None:
             nodes = self.table.nodes[:lo] + new + self.table.nodes[hi:]
-            state = self.table.state.with_count(tuple(node.name for node in nodes), lo, count)
+            change = lo, len(new) - (hi - lo), count
+            state = self.table.state.with_counts(tuple(node.name for node in nodes), [change])
             self._publish(placers.Placer(state, nodes))
 
         def patch(self, nodes: Any, *edits: Any) -> bool:
