@@ -232,7 +232,7 @@ def md5_column(
 ) -> npt.NDArray[np.uint8]:
     """`md5` of every key: the 16 bytes of its digest in a row.
 
-    Keys of up to 55 bytes are hashed 8 or 16 at a time on AVX2, AVX-512 or NEON.
+    Keys of up to 311 bytes are hashed 16 or 32 at a time on AVX2, AVX-512 or NEON.
 
     Returns:
         uint8, shape (n, 16).
