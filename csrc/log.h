@@ -174,6 +174,18 @@ int rl_log_move(rl_log *log, rl_arena *fresh, size_t slots, size_t bytes);
 /* Append entries with term word `word` and `bytes` of payload in total. Requires room. */
 void rl_log_append(rl_log *log, uint64_t word, const rl_span *spans, size_t count, size_t bytes);
 
+/* Append one entry that is no control entry, if it has the last entry's term, is within the limits,
+ * and has room. Returns whether it did. Most appends are of this kind. */
+RL_INLINE int rl_log_append_one(rl_log *log, uint64_t term, const uint8_t *data, size_t size) {
+    if (term != log->last_term || term == 0 || size == 0 || size > RL_LOG_PAYLOAD_BYTES_MAX)
+        return 0;
+    if (log->base + log->count >= RL_LOG_INDEX_MAX || !rl_log_has_room(log, 1, size)) return 0;
+    memcpy(rl_log_payload(log, log->end), data, size);
+    log->terms[log->count] = term;
+    log->ends[log->count++] = log->end += size;
+    return 1;
+}
+
 /* Payloads that follow each other in one buffer of `bytes` bytes. Payload i has `width` bytes, or
  * offsets[i + 1] - offsets[i] if there are offsets. Those never decrease, and span `bytes`. */
 typedef struct rl_joined {

@@ -76,6 +76,7 @@ cdef extern from "log.h" nogil:
     bint rl_log_has_room(const rl_log *log, size_t slots, size_t bytes) noexcept
     int rl_log_reserve(rl_log *log, size_t slots, size_t bytes) noexcept
     int rl_log_move(rl_log *log, rl_arena *fresh, size_t slots, size_t bytes) noexcept
+    bint rl_log_append_one(rl_log *log, uint64_t term, const uint8_t *data, size_t size) noexcept
     void rl_log_append(
         rl_log *log, uint64_t word, const rl_span *spans, size_t count, size_t bytes
     ) noexcept

@@ -182,6 +182,19 @@ def test_a_block_shows_its_entries(log: ModuleType) -> None:
         block.term("7")
 
 
+def test_single_entries_of_every_size_are_like_a_batch(log: ModuleType, simd: str) -> None:
+    payloads = [bytes([size % 251]) * size for size in [*range(300), 2047, 2048, 2049, 0]]
+    single, whole = log.Log(), log.Log()
+    for term in (1, 2):
+        for payload in payloads:
+            assert single.append(term, [payload]) == single.last == single.written_from
+        whole.append(term, payloads)
+    assert content(single) == content(whole)
+    assert [payload for _, payload in single] == [payload for _, payload in whole] == 2 * payloads
+    with pytest.raises(LogError, match="goes back"):
+        single.append(1, [b"x"])
+
+
 def test_blocks_are_values(log: ModuleType) -> None:
     one, two, three = (log.Block.pack(1, 1, payloads) for payloads in ([b"a"], [b"a"], [b"b"]))
     assert one == two
