@@ -65,6 +65,11 @@ enum {
         accumulate(acc, last, secret + LAST_KEY);                               \
     } while (0)
 
+/* Each consume_*() loads these itself: a wide load of narrow stores would stall. */
+static const uint64_t START[8] = {RL_XXH_PRIME32_3, RL_XXH_PRIME64_1, RL_XXH_PRIME64_2,
+                                  RL_XXH_PRIME64_3, RL_XXH_PRIME64_4, RL_XXH_PRIME32_2,
+                                  RL_XXH_PRIME64_5, RL_XXH_PRIME32_1};
+
 RL_INLINE void accumulate_scalar(uint64_t *acc, const uint8_t *data, const uint8_t *key) {
     for (size_t lane = 0; lane < 8; lane++) {
         uint64_t value = rl_load64(data + 8 * lane);
@@ -84,6 +89,7 @@ RL_INLINE void scramble_scalar(uint64_t *acc, const uint8_t *key) {
 
 static void consume_scalar(uint64_t *acc, const uint8_t *data, size_t size,
                            const uint8_t *secret) {
+    memcpy(acc, START, sizeof START);
     CONSUME(accumulate_scalar, scramble_scalar);
 }
 
@@ -114,7 +120,7 @@ RL_TARGET_AVX2 RL_INLINE void scramble_avx2(__m256i *acc, const uint8_t *key) {
 RL_TARGET_AVX2 static void consume_avx2(uint64_t *out, const uint8_t *data, size_t size,
                                         const uint8_t *secret) {
     __m256i acc[2];
-    memcpy(acc, out, sizeof acc);
+    memcpy(acc, START, sizeof acc);
     CONSUME(accumulate_avx2, scramble_avx2);
     memcpy(out, acc, sizeof acc);
 }
@@ -138,7 +144,7 @@ RL_TARGET_AVX512 RL_INLINE void scramble_avx512(__m512i *acc, const uint8_t *key
 RL_TARGET_AVX512 static void consume_avx512(uint64_t *out, const uint8_t *data, size_t size,
                                             const uint8_t *secret) {
     __m512i acc[1];
-    memcpy(acc, out, sizeof acc);
+    memcpy(acc, START, sizeof acc);
     CONSUME(accumulate_avx512, scramble_avx512);
     memcpy(out, acc, sizeof acc);
 }
@@ -174,7 +180,7 @@ RL_INLINE void scramble_neon(uint64x2_t *acc, const uint8_t *key) {
 
 static void consume_neon(uint64_t *out, const uint8_t *data, size_t size, const uint8_t *secret) {
     uint64x2_t acc[4];
-    for (size_t i = 0; i < 4; i++) acc[i] = vld1q_u64(out + 2 * i);
+    for (size_t i = 0; i < 4; i++) acc[i] = vld1q_u64(START + 2 * i);
     CONSUME(accumulate_neon, scramble_neon);
     for (size_t i = 0; i < 4; i++) vst1q_u64(out + 2 * i, acc[i]);
 }
@@ -182,8 +188,7 @@ static void consume_neon(uint64_t *out, const uint8_t *data, size_t size, const 
 #endif
 
 uint64_t rl_xxh3_long(const uint8_t *data, size_t size, const uint8_t *secret) {
-    uint64_t acc[8] = {RL_XXH_PRIME32_3, RL_XXH_PRIME64_1, RL_XXH_PRIME64_2, RL_XXH_PRIME64_3,
-                       RL_XXH_PRIME64_4, RL_XXH_PRIME32_2, RL_XXH_PRIME64_5, RL_XXH_PRIME32_1};
+    uint64_t acc[8];
 #if RL_X86_64
     int level = rl_simd();
     if (level >= RL_SIMD_AVX512) {

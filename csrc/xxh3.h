@@ -29,9 +29,6 @@ void rl_xxh3_secret_init(uint64_t seed, uint8_t secret[RL_XXH3_SECRET_BYTES]);
 /* size > 240; `secret` is the seed's.  Uses the vector instructions that rl_simd() allows. */
 uint64_t rl_xxh3_long(const uint8_t *data, size_t size, const uint8_t *secret);
 
-/* out[i] = the hash of spans[i]; `hasher` is of kind RL_HASH_XXH3. */
-void rl_xxh3_spans(const rl_hasher *hasher, const rl_span *spans, size_t count, uint64_t *out);
-
 /* Any size, for those who hash one value and keep no hasher. */
 uint64_t rl_xxh3_once(const void *data, size_t size, uint64_t seed);
 
@@ -56,14 +53,15 @@ RL_INLINE uint64_t rl_xxh3_mix16(const uint8_t *data, uint64_t key_low, uint64_t
 /* The literals below are xors of neighbouring little-endian words of the default secret; `secret`
  * always is the seed's, in which the additions of the seed are already done. */
 
-RL_INLINE uint64_t rl_xxh3_0(uint64_t seed) {
-    return rl_xxh64_avalanche(seed ^ 0x8726F9105DC21DDCu); /* bytes 56 and 64 */
-}
+#define RL_XXH3_0_FLIP 0x8726F9105DC21DDCu /* bytes 56 and 64 */
+#define RL_XXH3_1TO3_FLIP 0x87275A9Bu      /* bytes 0 and 4 */
+
+RL_INLINE uint64_t rl_xxh3_0(uint64_t seed) { return rl_xxh64_avalanche(seed ^ RL_XXH3_0_FLIP); }
 
 RL_INLINE uint64_t rl_xxh3_1to3(const uint8_t *data, size_t size, uint64_t seed) {
     uint32_t first = data[0], middle = data[size >> 1], last = data[size - 1];
     uint32_t combined = first << 16 | middle << 24 | last | (uint32_t)size << 8;
-    return rl_xxh64_avalanche(combined ^ (0x87275A9Bu + seed)); /* bytes 0 and 4 */
+    return rl_xxh64_avalanche(combined ^ (RL_XXH3_1TO3_FLIP + seed));
 }
 
 RL_INLINE uint64_t rl_xxh3_4to8(const uint8_t *data, size_t size, uint64_t seed) {

@@ -80,13 +80,18 @@ RL_TARGET_AVX2 RL_INLINE __m256i rl_xxh3_words_avx2(rl_xxh3_word_keys keys, __m2
 /* The truth table of a ^ b ^ c, for ternary logic. */
 #define RL_XOR3 0x96
 
+/* The flip and the rotations of rl_xxh3_word(), for eight words. */
+RL_TARGET_AVX512 RL_INLINE __m512i rl_xxh3_words_rotated_avx512(rl_xxh3_word_keys keys,
+                                                                __m512i words) {
+    const __m512i w = _mm512_xor_si512(words, _mm512_set1_epi64((long long)keys.flip));
+    return _mm512_ternarylogic_epi64(_mm512_rol_epi64(w, 32), _mm512_rol_epi64(w, 17),
+                                     _mm512_rol_epi64(w, 56), RL_XOR3);
+}
+
 /* Eight words at once.  Only where rl_simd() >= RL_SIMD_AVX512. */
 RL_TARGET_AVX512 RL_INLINE __m512i rl_xxh3_words_avx512(rl_xxh3_word_keys keys, __m512i words) {
     const __m512i multiplier = _mm512_set1_epi64((long long)RL_XXH3_WORD_MULTIPLIER);
-    __m512i w = _mm512_xor_si512(words, _mm512_set1_epi64((long long)keys.flip));
-    w = _mm512_ternarylogic_epi64(_mm512_rol_epi64(w, 32), _mm512_rol_epi64(w, 17),
-                                  _mm512_rol_epi64(w, 56), RL_XOR3);
-    w = _mm512_mullo_epi64(w, multiplier);
+    __m512i w = _mm512_mullo_epi64(rl_xxh3_words_rotated_avx512(keys, words), multiplier);
     w = _mm512_xor_si512(w, _mm512_add_epi64(_mm512_srli_epi64(w, 35), _mm512_set1_epi64(8)));
     w = _mm512_mullo_epi64(w, multiplier);
     return _mm512_xor_si512(w, _mm512_srli_epi64(w, 28));

@@ -17,6 +17,9 @@ typedef struct rl_column_calls {
     /* These two return 1 or 0, or -1 with an exception. */
     int (*has_ints)(PyObject *column);
     int (*overlaps)(PyObject *column, uintptr_t address, size_t nbytes);
+    /* rl_hashes_by_spans(), whose code only the kernel of columns has. It needs no GIL. */
+    size_t (*hashes)(const rl_keys *keys, size_t lo, size_t count, const rl_hashing *how,
+                     rl_scratch *scratch);
 } rl_column_calls;
 
 typedef struct rl_table_calls {
@@ -50,7 +53,8 @@ static inline size_t rl_few_texts_spans(const rl_keys *keys, size_t lo, size_t c
 
 /* Returns whether `keys`, exactly a list or a tuple, is such a column, and then fills `few`.
  * Its spans are borrowed, so no Python code may run while they are in use. */
-static inline int rl_few_texts_init(rl_few_texts *few, PyObject *keys) {
+static inline int rl_few_texts_init(rl_few_texts *few, PyObject *keys,
+                                    const rl_column_calls *columns) {
 #ifdef Py_GIL_DISABLED
     if (PyList_CheckExact(keys)) return 0; /* another thread may drop its items */
 #endif
@@ -62,7 +66,8 @@ static inline int rl_few_texts_init(rl_few_texts *few, PyObject *keys) {
         few->spans[i].data = (const uint8_t *)((PyASCIIObject *)items[i] + 1);
         few->spans[i].size = (size_t)PyUnicode_GET_LENGTH(items[i]);
     }
-    few->keys = (rl_keys){.count = (size_t)count, .needs_gil = 1, .spans = rl_few_texts_spans};
+    few->keys = (rl_keys){.count = (size_t)count, .needs_gil = 1, .spans = rl_few_texts_spans,
+                          .hashes = columns->hashes};
     return 1;
 }
 

@@ -15,9 +15,11 @@ C_SOURCES = (
     "ring.c",
     "simd.c",
     "snapshot.c",
+    "texts.c",
+    "texts_avx2.c",
+    "texts_avx512.c",
     "utf8.c",
     "xxh3.c",
-    "xxh3_spans.c",
 )
 
 

@@ -1,6 +1,6 @@
 from cpython.object cimport PyTypeObject
 from libc.stdint cimport uint32_t, uintptr_t
-from csrc.keys cimport rl_keys, rl_scratch
+from csrc.keys cimport rl_hashing, rl_keys, rl_scratch
 
 cdef extern from "direct.h":
     const char *RL_COLUMN_CALLS_CAPSULE
@@ -9,6 +9,9 @@ cdef extern from "direct.h":
         object (*open)(object keys, const rl_keys **view)
         bint (*has_ints)(object column) except -1
         bint (*overlaps)(object column, uintptr_t address, size_t nbytes) except -1
+        size_t (*hashes)(
+            const rl_keys *keys, size_t lo, size_t count, const rl_hashing *how, rl_scratch *scratch
+        ) noexcept nogil
     ctypedef struct rl_table_calls:
         PyTypeObject *type
         bint (*owners)(
@@ -24,4 +27,4 @@ cdef extern from "direct.h":
     enum: RL_FEW_TEXTS_MAX
     ctypedef struct rl_few_texts:
         rl_keys keys
-    bint rl_few_texts_init(rl_few_texts *few, object keys) noexcept
+    bint rl_few_texts_init(rl_few_texts *few, object keys, const rl_column_calls *columns) noexcept

@@ -1,6 +1,6 @@
 from libc.stddef cimport ptrdiff_t
-from libc.stdint cimport uint64_t, uint8_t
-from csrc.hash cimport rl_span
+from libc.stdint cimport uint8_t, uint64_t
+from csrc.hash cimport rl_hasher, rl_span
 
 cdef extern from "keys.h" nogil:
     enum: RL_BLOCK_KEYS
@@ -16,6 +16,13 @@ cdef extern from "keys.h" nogil:
         size_t capacity
         int error
         size_t error_index
+    ctypedef struct rl_byte_table:
+        const uint8_t *bytes
+    ctypedef struct rl_hashing:
+        const rl_hasher *hasher
+        uint64_t *out
+        rl_byte_table table
+        rl_span *room
     ctypedef struct rl_keys:
         size_t count
         int is_words
@@ -26,6 +33,12 @@ cdef extern from "keys.h" nogil:
         size_t (*spans)(
             const rl_keys *keys, size_t lo, size_t count, rl_span *out, rl_scratch *scratch
         ) noexcept nogil
+        size_t (*hashes)(
+            const rl_keys *keys, size_t lo, size_t count, const rl_hashing *how, rl_scratch *scratch
+        ) noexcept nogil
+    size_t rl_hashes_by_spans(
+        const rl_keys *keys, size_t lo, size_t count, const rl_hashing *how, rl_scratch *scratch
+    ) noexcept
     void rl_scratch_free(rl_scratch *scratch) noexcept
 
 cdef extern from "keys.h" nogil:

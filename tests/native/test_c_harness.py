@@ -16,7 +16,7 @@ CSRC = TESTS.parent / "csrc"
 SOURCES = [
     TESTS / "c" / "ring_harness.c",
     *(CSRC / f"{c}.c" for c in ("ring", "ring_build", "ring_cells")),
-    *(CSRC / f"{c}.c" for c in ("hash", "xxh3", "xxh3_spans", "md5", "crc", "simd")),
+    *(CSRC / f"{c}.c" for c in ("hash", "xxh3", "md5", "crc", "simd")),
 ]
 CC = shutil.which("cc") or shutil.which("gcc")
 FLAGS = ["-std=c11", "-g", "-O1", "-UNDEBUG", f"-I{CSRC}"]

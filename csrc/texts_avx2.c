@@ -1,0 +1,10 @@
+/* The loop of texts.h for AVX2. */
+#include "texts.h"
+
+#if RL_X86_64
+#define RL_LANES 4
+#define RL_TEXTS_LOOP rl_texts_avx2
+#include "texts_vectors.h"
+/* The loop comes after its steps. */
+#include "texts_loop.h"
+#endif
