@@ -5,7 +5,6 @@ The texts have 8 to 40 bytes, and those of `S16` have 16.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -50,23 +49,11 @@ def ours_hash(keys: Any) -> Contestant:
     )
 
 
-def fastring(keys: list[str]) -> Contestant | Absent:
-    peer = rings.Fastring()
-    if reason := peer.missing():
-        return Absent(peer.name, reason)
-    built = peer.build(names(NODES))
-    rings.check_ring(peer, built, names(NODES), keys[:20_000])
-    batch: Callable[[list[str]], list[str]] = peer.batch(built)
-    assert batch(keys[:100]) == [built[key] for key in keys[:100]]
-    return Contestant(peer.name, lambda: batch(keys), len(keys))
-
-
 def rivals(keys: Any, *chosen: columns.ColumnPeer) -> list[Contestant | Absent]:
     on = ring(NODES)
     return [peer.enter(on.tokens, on.token_owners, keys) for peer in chosen]
 
 
-@pytest.mark.headline
 def test_arrow_strings(compare: Compare) -> None:
     keys = arrow_texts(KEYS)
     compare(
@@ -96,7 +83,7 @@ def test_list_of_str(compare: Compare, order: str, goal_ns: float) -> None:
         Case(
             f"Look up a list of {KEYS:,} strings, {order} in memory, {NODES} nodes",
             "key",
-            [ours(keys), ours_hash(keys), fastring(keys), *rivals(keys, *LIST_PEERS)],
+            [ours(keys), ours_hash(keys), rings.fastring_batch(names(NODES), keys), *rivals(keys, *LIST_PEERS)],
             [AtMost(goal_ns)],
         )
     )

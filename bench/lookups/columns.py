@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,6 +13,9 @@ from numpy.typing import NDArray
 from bench.lookups.splitmix import NUMPY_PIECE, splitmix, splitmix_column
 from bench.support.harness import Absent, Contestant
 from bench.support.peers import missing
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 Tokens = NDArray[np.uint64]
 Owners = NDArray[np.uint32]
@@ -151,6 +154,21 @@ def _searched_by_numba(hasher: Hasher) -> Callable[[Tokens, Owners, Any], Work]:
     return prepare
 
 
+def _numba_offsets(tokens: Tokens, owners: Owners, keys: pa.StringArray) -> Work:
+    from bench.lookups.jitted_text import hash_texts, lookup_texts
+
+    _, offsets, data = keys.buffers()
+    texts, tables = (data.address, np.frombuffer(offsets, np.int32)), in_buckets(tokens, owners, 2)
+    out, hashes = np.empty(len(keys), np.uint32), np.empty(len(keys), np.uint64)
+    hash_texts(*texts, hashes)
+
+    def run() -> NDArray[np.uint32]:
+        lookup_texts(*texts, *tables, out)
+        return out
+
+    return Work(run, lambda: hashes)
+
+
 def _polars_hashes(keys: Any) -> Callable[[], NDArray[np.uint64]]:
     """Polars gets an Arrow column in its own layout. Reading other containers is part of a lap."""
     import polars as pl
@@ -276,6 +294,7 @@ NUMBA_BUCKETS = (
     ColumnPeer("numba with buckets, and owners beside tokens", ("numba",), _numba_buckets(1, True)),
 )
 NUMBA_S16 = ColumnPeer("numba", ("numba",), _searched_by_numba(_fixed_width_hashes))
+NUMBA_OFFSETS = ColumnPeer("numba with a cheaper hash", ("numba",), _numba_offsets)
 POLARS = ColumnPeer("Polars", ("polars",), _polars)
 POLARS_NUMBA = ColumnPeer("Polars + numba", ("polars", "numba"), _searched_by_numba(_polars_hashes))
 POLARS_HASH = ColumnPeer("polars-hash", ("polars", "polars-hash"), _polars_hash_texts)

@@ -10,6 +10,7 @@ from typing import Any, ClassVar
 
 from bench.lookups.loops import call_loop, subscript_loop
 from bench.support.cases import ONLY_PAGE
+from bench.support.harness import Absent, Contestant
 from bench.support.peers import missing
 
 
@@ -201,3 +202,15 @@ def check_ring(peer: RingPeer, ring: Any, names: Sequence[str], keys: list[Any])
     assert set(found) <= set(names), peer.name
     if len(keys) >= 50 * len(names):
         assert set(found) == set(names), peer.name
+
+
+def fastring_batch(names: Sequence[str], keys: list[str]) -> Contestant | Absent:
+    """fastring's lookup of a whole list."""
+    peer = Fastring()
+    if reason := peer.missing():
+        return Absent(peer.name, reason)
+    built = peer.build(names)
+    check_ring(peer, built, names, keys[:20_000])
+    batch = peer.batch(built)
+    assert batch(keys[:100]) == [built[key] for key in keys[:100]]
+    return Contestant(peer.name, lambda: batch(keys), len(keys))

@@ -45,6 +45,9 @@ HOT_PATHS = Section(
     "Hot paths",
     (
         "scalar/subscript[arriving]",
+        "text/list",
+        "text/column",
+        "text/views",
         "lookup/array",
         "vnodes/build",
         "vnodes/load[10000]",
@@ -70,14 +73,18 @@ HOT_PATHS = Section(
 )
 #: The page's tables of them, each with its suites.
 PATHS_ON_PAGE = {
-    "The ring": ("scalar", "lookup", "vnodes"),
+    "Text keys": ("scalar", "text"),
+    "The ring": ("lookup", "vnodes"),
     "The log": ("log",),
     "While nodes are down": ("down",),
 }
 #: The README's words for some of them.
 PATHS_IN_README = {
-    "lookup/array[10]": "Look up an array, 10 nodes",
-    "lookup/array[1000]": "Look up an array, 1,000 nodes",
+    "scalar/subscript[arriving]": "Look up one text key, 100 nodes",
+    "text/list[users]": "Look up a list of `user:N`",
+    "text/column[users]": "Look up an Arrow column of `user:N`",
+    "text/column[uuids]": "Look up an Arrow column of UUIDs",
+    "lookup/array[1000]": "Look up an array of integers, 1,000 nodes",
     "vnodes/build[1000]": "Place their virtual nodes",
     "down/datacenter[100]": "One key's replicas while a datacenter is down",
     "log/append_array[rows]": "Raft log: append an array",
@@ -86,7 +93,7 @@ PATHS_IN_README = {
 #: The titles of the panels of the README's chart, and the libraries that it shows in each.
 PATHS_IN_CHART = {
     "scalar/subscript[arriving]": "Look up one key",
-    "lookup/array[1000]": "Look up an array of keys",
+    "text/column[users]": "Look up a column of text keys",
     "vnodes/build[1000]": "Place the virtual nodes of 1,000 nodes",
     "down/datacenter[100]": "Find replicas while a datacenter is down",
     "log/append_array[rows]": "Append to the Raft log",
@@ -248,7 +255,6 @@ class Headline:
 
 
 HEADLINE_ROWS = (
-    Headline("strings/arrow_strings", "paired"),
     Headline("raft/propose_to_applied[3-1024]", WITH_DRIVER),
     Headline("cluster/load[set-1]", "load"),
     Headline("cluster/load[set-32]", "load", ("Valkey", "etcd"), is_close=True),

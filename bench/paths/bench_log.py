@@ -159,8 +159,12 @@ def test_append_uneven(compare: Compare) -> None:
 def with_lists_of(batches: list[list[bytes]]) -> list[Contestant]:
     def with_tuples() -> int:
         entries: list[tuple[int, bytes]] = []
-        for batch in batches:
-            entries += [(1, command) for command in batch]
+        if len(batches[0]) == 1:
+            for (command,) in batches:
+                entries.append((1, command))
+        else:
+            for batch in batches:
+                entries += [(1, command) for command in batch]
         return len(entries)
 
     def with_lists() -> int:

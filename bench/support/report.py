@@ -15,6 +15,7 @@ RESULTS = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state",
 
 TITLES = {
     "lookup": "The ring's lookup",
+    "text": "The ring's lookup of real ids",
     "vnodes": "The placement of virtual nodes",
     "log": "The Raft log",
     "down": "Replicas while nodes are down",
