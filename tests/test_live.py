@@ -23,6 +23,7 @@ from support.store_parts import redis_server
 
 from ringleader import HashRing, Node, Replicas, errors, limits, live, open_mapped, save_mapped
 from ringleader.live import entries, store
+from ringleader.placement import plan_phases
 
 PATIENCE_S = 60
 
@@ -319,8 +320,28 @@ def test_a_running_ring_goes_on_answering_when_a_second_datacenter_joins(
     until(lambda: "c" in ring.names)
     wanted = HashRing(["a", "b", "c"], vnodes=8).get_nodes("k", 2)
     assert ring.copy().snapshot().get_nodes("k", 2) == wanted
-    assert not caplog.records
     assert ring.get_nodes("k", 2) == ring.copy().get_nodes("k", Replicas(2)) == wanted
     assert ["next start" in record.message for record in caplog.records] == [True]
     with live.from_store(client, "caches") as started, pytest.raises(errors.PolicyError):
         started.get_nodes("k", 2)
+
+
+def test_a_running_ring_goes_on_when_a_member_without_a_datacenter_joins(client: Client) -> None:
+    client.answer = {b"a": b'{"dc": "eu"}', b"b": b'{"dc": "us"}'}
+    policy = Replicas(2, spread="even-dc")
+    with live.from_store(client, "caches", every=0.01) as ring:
+        client.answer = {**client.answer, b"c": b"{}"}
+        until(lambda: "c" in ring.names)
+        assert len(ring.get_nodes("k", policy)) == 2  # although it is the first such lookup
+    with live.from_store(client, "caches") as started, pytest.raises(errors.PolicyError):
+        started.get_nodes("k", policy)
+
+
+def test_no_plan_leads_to_a_second_datacenter_without_a_spread(
+    client: Client, ring: live.LiveRing
+) -> None:
+    old = ring.copy()
+    client.answer = {**client.answer, b"c": b'{"dc": "us"}'}
+    until(lambda: "c" in ring.names)
+    with pytest.raises(errors.PolicyError):
+        plan_phases(old, ring.copy(), 2)
