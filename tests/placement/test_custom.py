@@ -26,6 +26,7 @@ import ringleader.polars
 from ringleader import HashRing, Node, Replicas, errors, kernels, open_mapped, save_mapped
 from ringleader._reference import digests as reference
 from ringleader.placement import (
+    NO_NODE,
     BoundedKeys,
     BoundedLoads,
     CustomRing,
@@ -475,3 +476,17 @@ def test_bad_points(error, words, points, hash):
 def test_bad_digests(words, arguments, options):
     with pytest.raises(errors.SettingError, match=words):
         Digest(*arguments, **options)
+
+
+def test_a_function_gets_any_object_also_beside_nulls() -> None:
+    ring = CustomRing({1: "a", 2: "b"}, hash=len, search=">=")
+    keys = [None, ("x", "y"), ("x",)]
+    assert ring.lookup(keys, nulls="keep").tolist() == [NO_NODE, 1, 0]
+
+
+def test_an_error_of_the_function_leaves_out_unchanged() -> None:
+    ring = CustomRing({1: "a", 2: "b"}, hash=int, search=">=")
+    out = np.full(5001, 7, np.uint32)
+    with pytest.raises(ValueError, match="no number"):
+        ring.lookup(pa.array(["1"] * 5000 + ["no number"]), out=out)
+    assert set(out.tolist()) == {7}
