@@ -197,6 +197,28 @@ def test_other_keys_as_pymemcache_or_as_bytes(keys: list[Any]) -> None:
             way(PYMEMCACHE(NAMES), keys)
 
 
+@pytest.mark.parametrize("size", [1, 7, 8, 9, 16, 21])
+def test_one_accent_is_found_anywhere_in_any_column(size: int) -> None:
+    ring, text = PYMEMCACHE(NAMES), PYMEMCACHE(NAMES, other_keys="text")
+    plain = ["a" * size, ""] * 1000
+    for column in (list, np.array, pa.array, lambda keys: pa.array(keys).dictionary_encode()):
+        assert ring.lookup(column(plain)).tolist() == text.lookup(plain).tolist()
+        for at in {0, size // 2, size - 1}:
+            keys = [*plain, "a" * at + "é" + "a" * (size - 1 - at)]
+            assert text.names[text.lookup(column(keys))[-1]] == text[keys[-1]]
+            with pytest.raises(errors.KeyTypeError, match="other_keys"):
+                ring.lookup(column(keys))
+
+
+def test_only_the_keys_of_a_dictionary_need_other_keys() -> None:
+    ring = PYMEMCACHE(NAMES)
+    for unused in ("é", None):
+        keys = pa.DictionaryArray.from_arrays([1] * 2000, [unused, "a"])
+        assert {ring.names[position] for position in ring.lookup(keys)} == {ring["a"]}
+    with pytest.raises(errors.KeyTypeError, match="position 1 is null"):
+        ring.lookup(pa.array(["a", None, "é"]))
+
+
 def test_other_keys_is_saved_and_assigned_once() -> None:
     ring = pickle.loads(pickle.dumps(PYMEMCACHE(NAMES)))
     ring.other_keys = "text"

@@ -6,7 +6,7 @@ from numpy.typing import NDArray
 from typing_extensions import disjoint_base
 
 from ringleader._native.continuum import Continuum
-from ringleader.keys import Key
+from ringleader.keys import Column, Key
 
 @type_check_only
 class Hashing(Protocol):
@@ -32,6 +32,12 @@ class FunctionPlaces(Places):
         self, function: Callable[..., object], tokens: tuple[object, ...], search: str, shift: int
     ) -> None: ...
 
+class AsciiKeys:
+    def __call__(self, key: Key) -> Key: ...
+    def replace(self, key: Key, /) -> Key: ...
+
+def are_ascii(keys: Iterable[object]) -> bool: ...
+def is_ascii(column: Column) -> bool: ...
 def tooz_nodes[Named](
     points: Continuum,
     weights: dict[Named, int],

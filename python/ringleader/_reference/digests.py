@@ -5,14 +5,14 @@ from __future__ import annotations
 import sys
 import zlib
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringleader._reference import hashing
-from ringleader._reference.keys import key_bytes
+from ringleader._reference.keys import Column, key_bytes
 from ringleader.errors import _incomparable_hash, _missing_key
 
 #: The numbers of csrc/digest.h.
@@ -147,6 +147,28 @@ class FunctionPlaces(Places):
         point = (-passed if self._search == "<=" else passed) % len(tokens)
         low = hash(value) % (1 << self._shift) if self._has_numbers and _is_number(value) else 0
         return point << self._shift | low
+
+
+class AsciiKeys:
+    """A call returns a `str` that is ASCII, and gives any other key to the method `_replaced`."""
+
+    _replaced: Callable[[object], object]
+
+    def __call__(self, key: object) -> object:
+        return key if are_ascii([key]) else self._replaced(key)
+
+    def replace(self, key: object, /) -> object:
+        return self(key)
+
+
+def are_ascii(keys: Iterable[object]) -> bool:
+    """Whether each item of a list or a tuple is a `str` that is ASCII."""
+    return all(isinstance(key, str) and key.isascii() for key in keys)
+
+
+def is_ascii(column: Column) -> bool:
+    """Whether all bytes of a column of texts are ASCII."""
+    return b"".join(column.tolist()).isascii()
 
 
 def tooz_nodes(

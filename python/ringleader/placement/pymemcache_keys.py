@@ -6,18 +6,18 @@ Data may have been stored by either way, so these keys are refused until `other_
 from contextlib import suppress
 from typing import Self, cast
 
-from ringleader import containers
-from ringleader.errors import KeyTypeError, SettingError
-from ringleader.keys import Key, KeyColumn, key_bytes
+from ringleader import containers, kernels
+from ringleader.errors import ColumnError, KeyTypeError, SettingError
+from ringleader.keys import Column, Key, KeyColumn, key_bytes
 from ringleader.placement.foreign import CHOICES, IntKeys
 from ringleader.placement.own_keys import own_keys, readable_twice
 
 
-class PymemcacheKeys(IntKeys):
+class PymemcacheKeys(kernels.digests.AsciiKeys, IntKeys):
     """The settings `int_keys` and `other_keys` of a `Rendezvous` with the flavor "pymemcache"."""
 
     def __init__(self, choice: str | None, others: str | None) -> None:
-        super().__init__(choice)
+        IntKeys.__init__(self, choice)
         if others is not None and (not isinstance(others, str) or others not in CHOICES):
             raise SettingError(f"other_keys={others!r} is not one of {', '.join(CHOICES)}")
         self.others = others
@@ -26,11 +26,9 @@ class PymemcacheKeys(IntKeys):
     def chosen(self, choice: str) -> Self:
         return type(self)(choice, self.others)
 
-    def __call__(self, key: Key) -> Key:
-        if isinstance(key, str) and key.isascii():
-            return key
+    def _replaced(self, key: Key) -> Key:
         if self.others == "bytes" or not isinstance(key, str | bytes | bytearray | memoryview):
-            return super().__call__(key)
+            return IntKeys.__call__(self, key)
         if self.others is None:
             raise KeyTypeError(
                 "say how this locator hashes keys that are bytes, or text that is not ASCII: "
@@ -43,20 +41,26 @@ class PymemcacheKeys(IntKeys):
             return bytes([ord(letter) & 255 for letter in key])
         return repr(key_bytes(key))
 
-    replace = __call__
-
     def column(self, keys: KeyColumn) -> KeyColumn:
         if not self.replaces_all:
             return keys
-        keys = readable_twice(keys)
-        column = containers.read(keys)
-        is_typed = column is not None and not column.needs_gil
-        if column is not None and is_typed:
-            is_ascii = column.is_text and b"".join(column.tolist()).isascii()
-            if column.is_words or is_ascii:
+        if type(keys) is not list and type(keys) is not tuple:
+            keys = readable_twice(keys)
+            column = containers.read(keys)
+            if column is not None and not column.needs_gil and _stays(column):
                 return cast("KeyColumn", column)
         given = cast("tuple[Key, ...]", own_keys(keys))
-        with suppress(TypeError):
-            if "".join(cast("tuple[str, ...]", given)).isascii():
-                return given
-        return [key if hasattr(key, "__index__") else self(key) for key in given]
+        if kernels.digests.are_ascii(given):
+            return given
+        return [key if hasattr(key, "__index__") else self.replace(key) for key in given]
+
+
+def _stays(column: Column) -> bool:
+    """Whether a typed column has only integers, or only text that is ASCII."""
+    if not column.is_text:
+        return column.is_words
+    # A value that no key has may be null, damaged or not ASCII. Then the keys themselves decide.
+    with suppress(KeyTypeError, ColumnError):
+        if (values := column.dictionary()) is not None and kernels.digests.is_ascii(values):
+            return True
+    return kernels.digests.is_ascii(column)
