@@ -19,6 +19,7 @@ from ringleader.placement import (
     BasicLocator,
     BoundedKeys,
     BoundedLoads,
+    CustomRing,
     FunctionLocator,
     assign_bounded,
     moved,
@@ -219,3 +220,18 @@ for key in range(99):
     )
     assert after.splitlines()[0] == "ringleader.compat.tooz ringleader.compat.uhashring.ring"
     assert after.splitlines()[1:] == before.splitlines()[1:]
+
+
+def test_bounded_keys_hold_any_object_that_a_function_takes() -> None:
+    keys = [("tenant", number) for number in range(30)] + [2**70]
+    ring = CustomRing({1: "a", 2: "b", 3: "c"}, hash=lambda key: 1, search=">=")
+    for locator in FunctionLocator(lambda key: "a", NAMES), ring:
+        held = BoundedKeys(locator, c=1.1)
+        assert {held.acquire(key) for key in keys} == set(NAMES)
+        assert len(held) == len(keys)
+        held.release(("tenant", 3))
+        assert [key for key in keys if key not in held] == [("tenant", 3)]
+        with pytest.raises(errors.KeyTypeError):
+            held.acquire(None)
+    with pytest.raises(errors.KeyTypeError):
+        BoundedKeys(HashRing(NAMES)).acquire(keys[0])

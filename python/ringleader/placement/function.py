@@ -22,6 +22,7 @@ from ringleader.errors import (
     nearest,
 )
 from ringleader.keys import Column, KeyColumn, check_out
+from ringleader.placement.bases import TableLocator
 from ringleader.placement.basic_locator import BasicLocator
 from ringleader.placement.node import Node, sorted_nodes
 from ringleader.placement.own_keys import own_keys
@@ -281,6 +282,13 @@ def _into(out: NDArray[np.uint32] | None, found: NDArray[np.uint32]) -> NDArray[
 def as_locator[Given](given: Given | Adapter) -> Given | BasicLocator:
     """An adapter of `ringleader.compat` as a locator, and anything else as it is."""
     return FunctionLocator(_Adapted(given), ()) if isinstance(given, Adapter) else given
+
+
+def has_function(locator: object) -> bool:
+    """Whether a function of the user's gets the keys, which may therefore be any objects."""
+    if isinstance(locator, TableLocator):
+        return locator._has_function
+    return isinstance(locator, FunctionLocator)
 
 
 def not_a_locator(given: object) -> str:
