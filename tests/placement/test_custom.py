@@ -343,13 +343,14 @@ def test_int_keys(hash):
 def test_a_function_gets_the_keys_as_they_were_given():
     seen, keys = [], ["a", b"b", 2**70, ("x", 1), UUID(int=1), 1.5]
     ring = CustomRing({0: "a", 1: "b"}, hash=lambda key: seen.append(key) or 0, search=">=")
+    other = CustomRing({0: "a"}, hash=lambda _: 0, search=">")
     for ask in (
         lambda: [ring.get_nodes(key, 2) for key in keys],
         lambda: ring.lookup(keys),
         lambda: ring.group_keys(iter(keys), 2),
         lambda: ring.assign_bounded(keys),
-        lambda: moved(ring, CustomRing({0: "a"}, hash=lambda _: 0, search=">"), keys),
-        lambda: plan_phases(ring, HashRing(NAMES))[0].lookup_readers(keys),
+        lambda: moved(ring, other, keys),
+        lambda: plan_phases(ring, other)[0].lookup_readers(keys),
     ):
         seen.clear()
         ask()
