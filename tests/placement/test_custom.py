@@ -129,6 +129,7 @@ def test_any_digest_and_search(digest, search, keys, data):
 
 
 @pytest.mark.ci
+@pytest.mark.skipif(kernels.PURE, reason="It compares the compiled kernels with plain Python.")
 @settings(max_examples=300)
 @given(digests(), st.booleans(), st.lists(st.binary(max_size=70), min_size=1, max_size=20))
 def test_the_kernels_equal_their_references(digest, is_inverted, keys):
