@@ -9,18 +9,22 @@ import shutil
 import ssl
 import subprocess
 import tomllib
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from ringleader.cli.app import app
+from ringleader.cli.deploy import certificates as issuing
 from ringleader.cli.deploy import editing, forecast
 from ringleader.limits import MEMORY_WARNING_PART
 from ringleader.node import sizing
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.monitor import certificates, space
+from ringleader.runtime.peers import authority
 
 pytestmark = pytest.mark.usefixtures("no_syncs")
 
@@ -235,6 +239,68 @@ def test_renewing_changes_only_the_certificates(run, folder):
     run("init", "orders", "--renew")
     assert "store.example.com" in names_in(folder / "us-1/node.pem")
     ssl.create_default_context().load_cert_chain(folder / "us-1/node.pem", folder / "us-1/node.key")
+
+
+def certificate(path):
+    return x509.load_pem_x509_certificate(path.read_bytes())
+
+
+def days_left(path):
+    return round((certificate(path).not_valid_after_utc - datetime.now(UTC)) / timedelta(days=1))
+
+
+def test_certificates_last_as_long_as_their_authority_unless_the_folder_has_days(run, folder):
+    assert days_left(folder / "eu-1/node.pem") == days_left(folder / "ca.pem") == 3650
+    run("init", "orders", "--days", "820")
+    assert days_left(folder / "eu-1/node.pem") == 820
+    run("init", "orders", "--renew", "--add=eu=10.0.1.2")
+    assert days_left(folder / "eu-1/node.pem") == days_left(folder / "eu-2/node.pem") == 820
+    assert b"days" not in contents(folder)["eu-1/nodes.toml"]  # 0.13.0 would not install it
+    run("init", "orders", "--days", "3650")
+    assert days_left(folder / "eu-1/node.pem") == 3650
+
+
+@pytest.mark.parametrize("days", ["0", "true", '"820"', "3651"])
+def test_bad_days_in_the_folder_are_refused(refused, folder, days):
+    path = folder / "nodes.toml"
+    path.write_text(f"days = {days}\n{path.read_text('utf-8')}", "utf-8")
+    assert "days: must be a number from 1 to 3650" in refused("init", "orders")
+
+
+def end_the_authority(folder, days, name=None):
+    """Give the folder's authority this many more days, and perhaps another name."""
+    key = load_pem_private_key((folder / "ca.key").read_bytes(), None)
+    name, now = name or certificate(folder / "ca.pem").subject, datetime.now(UTC)
+    valid = now - timedelta(days=99), now + timedelta(days=days)
+    (folder / "ca.pem").write_bytes(authority.sign(key, name, key.public_key(), name, 1, valid))
+    return certificate(folder / "ca.pem")
+
+
+@pytest.mark.parametrize("days", [5, -5])
+def test_renewing_extends_the_authority_and_keeps_the_other_ones(run, folder, days):
+    old, earlier = end_the_authority(folder, days), certificate(folder / "eu-1/node.pem")
+    other = issuing.new_authority("other", issuing.new_key())
+    (folder / "ca.pem").write_bytes(other + (folder / "ca.pem").read_bytes())
+    said = run("init", "orders", "--renew").stdout
+    assert f"valid only until {old.not_valid_after_utc:%F}" in said
+    trusted = contents(folder)["clients/ca.pem"]
+    assert trusted == contents(folder)["us-1/ca.pem"] == contents(folder)["ca.pem"]
+    assert trusted.startswith(other)
+    _, new = x509.load_pem_x509_certificates(trusted)
+    assert days_left(folder / "eu-1/node.pem") == 3650
+    # The machines and the clients may get their files in any order.
+    earlier.verify_directly_issued_by(new)
+    certificate(folder / "eu-1/node.pem").verify_directly_issued_by(old)
+
+
+def test_an_authority_of_the_user_is_not_extended(run, refused, folder):
+    own = end_the_authority(folder, 100, authority.common_name("the company"))
+    assert "extended" not in run("init", "orders", "--renew").stdout
+    assert (certificate(folder / "ca.pem"), days_left(folder / "eu-1/node.pem")) == (own, 100)
+    end_the_authority(folder, 20)
+    before = contents(folder)
+    assert "put a later certificate of it" in refused("init", "orders", "--renew")
+    assert contents(folder) == before
 
 
 def test_an_edit_reaches_all_machines_without_the_key_of_the_authority(run, refused, folder):

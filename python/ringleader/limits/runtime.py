@@ -181,6 +181,8 @@ STOP_REPLAY_S_MIN: Final = 0.05
 MOVED_SECONDS: Final = 600.0
 #: The nodes that `ringleader init` puts on one machine.
 MACHINE_NODES_MAX: Final = 25
+#: For how long `ringleader init` makes or extends a certificate authority.
+AUTHORITY_DAYS: Final = 3650
 #: Backups that a node serves at a time, and how long it keeps one that is not read.
 BACKUPS_MAX: Final = 4
 BACKUP_IDLE_S: Final = 60.0

@@ -120,6 +120,7 @@ def test_for_clients_alone(ca: Authority) -> None:
         assert seen.fatal == []
         assert "clients do not accept" in seen.faults[0]
         assert "certificate has expired: renew it" in seen.faults[0]
+        assert seen.end_s <= time.time()  # so the node that starts with it fails `status --check`
     seen = found(ca, ca.issue("eu-1", "subjectAltName=DNS:eu-1"), peers=False)
     assert any("that check the host name 10.0.1.1 may refuse" in words for words in seen.advice)
 

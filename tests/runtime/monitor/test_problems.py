@@ -89,7 +89,8 @@ def test_nodes_that_are_down_share_their_next_step() -> None:
         ),
         (
             {"certificate_left_s": 86_400},
-            "its certificate or authority expires in 1.0 days: renew it",
+            "its certificate or authority expires in 1.0 days: renew it. If `ringleader init` made "
+            "it, run `ringleader init FOLDER --renew`, and install each machine's folder again",
         ),
     ],
 )
