@@ -28,7 +28,7 @@ from ringleader._internal.cgroup import CgroupLimits
 from ringleader.cli.cluster.histogram import Histogram, upper_us
 from ringleader.cli.cluster.load import BenchPlan, LoadGenerator, owners_of
 from ringleader.cli.cluster.resp import RespError
-from ringleader.cli.cluster.status import locks_lines, memory_warning, slack_lines
+from ringleader.cli.cluster.status import locks_lines, slack_lines
 from ringleader.cli.tables import console
 from ringleader.errors import LocalClusterError
 from ringleader.node import local
@@ -150,13 +150,6 @@ def test_status_shows_each_slack(tmp_path: Path) -> None:
         f"timeout slack of {a}, {b}: 1 s (busy_disk)",
         f"timeout slack of {a}: 30 s (stall)",
     ]
-
-
-def test_status_names_the_nodes_without_a_memory_limit() -> None:
-    limits = {"a": 0, "b": 1, "c": None}
-    nodes = [{"name": name, "memory_bytes_max": limit} for name, limit in limits.items()]
-    assert memory_warning({"nodes": nodes}).startswith("warning: a:")
-    assert memory_warning({"nodes": nodes[1:]}) == ""
 
 
 def test_default_round_trips() -> None:

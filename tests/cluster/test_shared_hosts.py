@@ -16,6 +16,7 @@ def test_a_new_cluster_spreads_over_its_hosts_and_survives_the_loss_of_one(tmp_p
         return json.loads(cluster.run("status", "--json")[1])["warnings"]
 
     settings = {"shards": 6, "locks": {"replicas": 3}, "timing": {"election_ms": 1500}}
+    settings["limits"] = {"memory_bytes_max": 10**8}
     with CellCluster(tmp_path, {"eu": 6}, settings) as cluster:
         for at, node in enumerate(cluster.nodes.values()):
             node.host = f"127.0.0.{at // 2 + 1}"

@@ -1,6 +1,7 @@
 """What the status and the console say is stopped, safe and to be done."""
 
 import io
+from dataclasses import replace
 
 import pytest
 from rich.console import Console
@@ -8,22 +9,30 @@ from support.statuses import merge_statuses
 
 from ringleader.cli.cluster.status import show
 from ringleader.limits import CELL_GROUP
+from ringleader.node.console import overview
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.datadir.identity import qualified_name
 from ringleader.runtime.monitor import outlook, verdict
 from ringleader.runtime.monitor.causes import DOWN, LATE
 from ringleader.runtime.monitor.state import NodeState, ReplicaStates
 
 THREE = {0: "abc", CELL_GROUP: "abc"}
 APART = {0: "abc", 1: "cde", CELL_GROUP: "abe"}
+CONFIG = parse_config(
+    {"name": "t", "shards": 1, "replicas": 1, "nodes": [{"name": "a", "host": "a"}]},
+    path="my cluster.toml",
+)
+MEMBERS = replace(CONFIG, name=qualified_name("objects", "t"))
+LOST = NodeState(waiting="it lost its data")
 
 
-def assess(groups, down, why=DOWN, is_store=True, **others):
+def assess(groups, down, why=DOWN, config=CONFIG, **others):
     """The first node of a group that is up leads it, if that has a majority."""
     names = sorted(set().union(*groups.values()))
     leads = {name: [] for name in names}
     for number, placed in groups.items():
-        up = [name for name in placed if name not in down]
+        up = [name for name in placed if name not in down and others.get(name) != LOST]
         if 2 * len(up) > len(placed):
             leads[up[0]].append(number)
     states = {name: NodeState(replicas=ReplicaStates({}, leads[name])) for name in names}
@@ -31,7 +40,7 @@ def assess(groups, down, why=DOWN, is_store=True, **others):
     words = {name: "no answer" if name in down else "ready" for name in names}
     words |= {name: "waiting" for name, it in others.items() if it.waiting}
     health = finish(verdict.assess(groups, states))
-    return finish(outlook.assess(health, states, words, is_store=is_store))
+    return finish(outlook.assess(health, states, words, config))
 
 
 @pytest.mark.parametrize(
@@ -54,13 +63,47 @@ def test_nodes_that_are_down(groups, down, stopped, risk, start):
     assert found["stopped"] == stopped
     assert found["risk"].removeprefix("one more failure can stop ") == risk
     assert start in found["steps"][0]
-    assert bool(found["safe"]) == ("cluster recover" in found["steps"][0]) == bool(stopped)
+    assert ("cluster recover" in found["steps"][0]) == bool(stopped)
+    assert found["safe"].startswith("no acknowledged write is lost")
+    assert ("as long as the data on" in found["safe"]) == bool(stopped)
+    for step in found["steps"]:
+        assert step.index("`ringleader serve") < step.index("`ringleader cluster re")
+
+
+@pytest.mark.parametrize(
+    ("changes", "command"),
+    [
+        ({}, "`ringleader serve --config 'my cluster.toml' --node c`"),
+        ({"is_installed": True}, "`systemctl start ringleader@c`"),
+        ({"path": "/etc/ringleader/cluster.toml"}, "`systemctl start ringleader@c`"),
+        ({"is_local": True}, "`ringleader serve --dir DIRECTORY`"),
+        ({"is_from_environment": True}, "the container"),
+        ({"name": MEMBERS.name}, "the member's program"),
+    ],
+)
+def test_the_command_that_starts_a_node_fits_the_deployment(changes, command):
+    assert command in assess(THREE, "c", config=replace(CONFIG, **changes))["steps"][0]
+
+
+@pytest.mark.parametrize(
+    ("groups", "down", "start"),
+    [(THREE, "c", "c: start the node"), ({0: "abcde"}, "de", "d, e: start one of these")],
+)
+def test_after_the_loss_of_a_disk_it_is_enough_to_start_a_node(groups, down, start):
+    found = assess(groups, down, a=LOST)
+    (step,) = found["steps"]
+    assert start in step
+    assert "ringleader cluster" not in step
+    assert found["safe"].endswith(f"as long as the data on {', '.join(down)} is intact")
 
 
 def test_nothing_is_claimed_that_the_answers_do_not_prove():
-    silent = assess({0: "abc"}, "bc", LATE, is_store=False)
+    silent = assess({0: "abc"}, "bc", LATE, config=MEMBERS)
     assert silent["stopped"] == "no queries or commands are served by the nodes that answer"
-    assert not assess(THREE, "bc", a=NodeState(waiting="its disk is new"))["safe"]
+    two_lost = assess(THREE, "c", a=LOST, b=LOST)
+    assert not two_lost["safe"]
+    assert "cluster recover" in two_lost["steps"][0]
+    assert "start these nodes" in assess(THREE, "bc", a=LOST)["steps"][0]
 
 
 def test_refused_writes_are_an_outage():
@@ -82,3 +125,24 @@ def test_the_status_has_no_figures_of_a_shard_that_does_not_answer():
     assert lines[1] == f"no reads or writes of shard {lost['id']} are served"
     assert lines[2].startswith("no acknowledged write is lost")
     assert any(line.endswith("b (down)") for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("replicas", "limits", "warnings"),
+    [
+        (3, (1, 1, 1), []),
+        (1, (1, 1, 1), ["the loss of one node can stop the cluster"]),
+        (3, (0, 1, None), ["a: no memory limit"]),
+        (2, (0, 0, 0), ["the loss of one node", "the nodes have no memory limit"]),
+    ],
+)
+def test_the_status_and_the_console_have_the_same_warnings(replicas, limits, warnings):
+    nodes = [{"name": name, "host": name} for name in "abc"]
+    config = parse_config({"name": "t", "shards": 3, "replicas": replicas, "nodes": nodes})
+    answers = {
+        name: DOWN if limit is None else {"ready": True, "memory_bytes_max": limit}
+        for name, limit in zip("abc", limits, strict=True)
+    }
+    found = merge_statuses(config, answers)["warnings"]
+    assert [it[: len(start)] for it, start in zip(found, warnings, strict=True)] == warnings
+    assert finish(overview.summary(config, answers, {}, None))["warnings"] == found

@@ -243,7 +243,7 @@ def test_the_console_warns_of_a_process_near_its_cgroups_limit(
 ) -> None:
     near = status("b", resident_bytes=used, cgroup_memory_bytes=limit)
     now = finish(overview.summary(CONFIG, answers(b=near), {}, None))
-    assert [it.startswith("b: ") and "cgroup" in it for it in now["warnings"]] == [True] * count
+    assert [it[:3] for it in now["warnings"] if "cgroup" in it] == ["b: "] * count
     assert not now["problems"]
 
 
