@@ -14,7 +14,7 @@ import statistics
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -328,6 +328,8 @@ def test_it_follows_a_leaders_death_and_a_node_that_hangs(
         orders.kill("us-1")
         page.sees("us-1 is down; one more failure can stop the service", "#verdict.warn")
         page.sees("Next step for us-1: start the node", "#problems")
+        page.sees("--node us-1", "#problems code")
+        page.sees("No acknowledged write is lost, because a majority", "#problems")
         page.sees("us-1 is down: connection refused", "#problems")
         page.sees("fewer replicas for shard 0, 1, 2, 3, 4, 5", "#problems")
         assert all(row[1] == "degraded" for row in page.rows("Shards"))
@@ -394,6 +396,15 @@ def test_with_one_node_down_and_then_without_a_majority(page: Browser, orders: C
     for words in ("No acknowledged write is lost", "start one of these nodes", "lost for good"):
         page.sees(words, "#problems")
     page.sees("0 of 6 with a leader")
+
+    def has_recorded_refusals() -> bool:
+        with connect(orders) as connection, suppress(ConnectionError):
+            assert isinstance(connection.call("GET", "k"), Exception)
+        samples = get(orders, "eu-1", "history")[1]["samples"]
+        return any(it["errors"] and it["lag"] is None for it in samples)
+
+    wait_until(has_recorded_refusals, "the outage is in the history", step=0.2)
+    page.sees("of them errors", ".chart")
     page.sees("may be outdated without a leader")
     page.sees("No leader was elected for shards 0, 1, 2, 3, 4, 5")
     assert [row[1:] for row in page.rows("Resources")[1:]] == [[DASH] * 4] * 2
@@ -425,8 +436,9 @@ def test_what_a_dead_node_knew_is_shown_as_unknown(browser: Browser, tmp_path: P
         browser.sees("no reads or writes of shard ", "#headline")
         lost = [row[4:] for row in browser.rows("Shards") if row[0] != str(own["id"])]
         assert lost == [[DASH] * 4] * 2
-        browser.sees("a node's figures are missing")
-        assert get(cluster, "eu-1", "history")[1]["samples"][0]["rate"] is None
+        browser.sees("the figures of 2 nodes are missing")
+        samples = get(cluster, "eu-1", "history")[1]["samples"]
+        assert all(it["rate"] is not None for it in samples)
         picture(browser, MORE / "unreachable-shards.png", 12)
         browser.leave()
 
@@ -466,7 +478,7 @@ def test_databases_and_low_memory(page: Browser, orders: CellCluster) -> None:
         page.go("Where is my key?")
         page.enter("password", PASSWORD)
         page.enter("key-name", "blob:1")
-        page.sees("blob:1 does not exist")
+        page.sees("blob:1 does not exist in database 0")
         page.driver.find_element("id", "key-db").send_keys("2")
         page.enter("key-name", "blob:1")
         page.sees("blob:1 is a string of 500 kB")
@@ -600,6 +612,7 @@ def test_without_locks_and_password_and_then_without_its_node(
         cluster.start()
         browser.open(cluster.nodes["eu-1"].http_port)
         browser.sees("1 of 1 up")
+        browser.sees("shards have fewer than three replicas", "#verdict.warn")
         browser.go("Locks")
         browser.sees("This cluster has no lock service.")
         browser.go("Where is my key?")

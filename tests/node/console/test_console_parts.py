@@ -178,12 +178,14 @@ def test_rates_and_latencies() -> None:
     def add(at_s: float, commands: int, counts: list[int], started: float = 1.0) -> gather.Traffic:
         clients = {"commands": commands}
         times: Any = {"at_s": at_s, "cpu_s": at_s / 2, "started": started}
-        meter.add(times | {"clients": clients, "write_counts": counts})
+        meter.add(
+            times | {"clients": clients, "write_counts": counts, "error_replies": commands // 10}
+        )
         return meter.traffic()
 
     assert add(0, 50, [5, 0]) == gather.Traffic()
-    assert add(2, 250, [6, 9]) == add(2, 250, [6, 9]) == (100, [1, 9], 0.5)
-    assert add(11, 250, [6, 10]) == (0, [0, 1], 0.5)
+    assert add(2, 250, [6, 9]) == add(2, 250, [6, 9]) == (100, [1, 9], 0.5, 10)
+    assert add(11, 250, [6, 10]) == (0, [0, 1], 0.5, 0)
     assert add(12, 900, [0, 0], started=2.0) == add(60, 999, [0, 0], 2.0) == gather.Traffic()
     counts = [0] * 10 + [98, 0, 2]
     assert gather.quantile_ms(counts, 0.49) == pytest.approx(0.768)

@@ -42,18 +42,20 @@ def test_a_node_keeps_an_hour_of_its_figures() -> None:
     host: Any = SimpleNamespace(
         name="a",
         host=machine,
-        shards=[SimpleNamespace(is_quiesced=True)],  # which is not looked at further
+        shards=[SimpleNamespace(is_quiesced=True, leads=False)],  # which is not looked at further
         peers=SimpleNamespace(names=[], answers=bool, scheduler=SimpleNamespace(add=finish)),
         metrics=SimpleNamespace(write_counts=counts),
         registry=SimpleNamespace(shard_bytes=lambda: 7),
     )
-    recorder = history.Recorder(host, lambda: 30 * now_s)
+    recorder = history.Recorder(host, lambda: 30 * now_s, lambda: 2 * now_s)
     while (now_s := now_s + 5) <= 4000:
         counts[1] += 1
         recorder.poll()
     samples = recorder.history().samples
     assert [it.at_s for it in samples] == list(range(410, 4001, 10))
-    assert replace(samples[-1], resident_bytes=0) == Sample(4000, 30, 0.25, (0, 2), data_bytes=7)
+    assert replace(samples[-1], resident_bytes=0) == Sample(
+        4000, 30, 0.25, (0, 2), data_bytes=7, errors=2, leads_nothing=True
+    )
 
 
 def test_histories_add_up_and_outlast_a_restart() -> None:
@@ -82,10 +84,26 @@ def test_bad_bytes_are_no_history(data: bytes, start: bytes) -> None:
     assert isinstance(history.parse(start + data, "a"), str | NodeHistory)
 
 
-def test_the_requests_of_a_node_that_has_lost_its_history_are_unknown() -> None:
+def test_the_requests_of_the_others_outlast_a_node_that_has_lost_its_history() -> None:
     a = NodeHistory("a", [Sample(10, 1, peers=2), Sample(20, 1, peers=1)])
     b = NodeHistory("b", [Sample(10, 2, peers=2), Sample(20, 2, peers=1)])
-    assert [it["rate"] for it in finish(history.merge([a, b], 30))] == [None, 3]
+    merged = finish(history.merge([a, b], 30))
+    assert [(it["rate"], it["missing"]) for it in merged] == [(3, 1), (3, 0)]
+
+
+def test_an_outage_has_errors_and_no_lag() -> None:
+    """The node b runs a release that records neither errors nor whether it leads."""
+    well = Sample(10, 5, errors=0, leads_nothing=True)
+    a = NodeHistory("a", [well, Sample(20, 5, errors=4, leads_nothing=True)])
+    b = NodeHistory("b", [Sample(0, 1), Sample(10, 1, lag=7)])
+    merged = finish(history.merge([a, b], 30))
+    assert [(it["errors"], it["lag"]) for it in merged] == [(None, 0), (0, 7), (4, None)]
+
+
+def test_a_replica_that_is_fetched_again_has_not_moved() -> None:
+    assert texts(a=[Event(1, "move", "b", "shard 0", "7", source="b")]) == [
+        "b fetched shard 0 again from the other replicas"
+    ]
 
 
 def test_a_node_that_stood_still_blames_nobody_else() -> None:
@@ -190,8 +208,8 @@ def test_round_trips_are_medians_of_open_connections() -> None:
 
 def test_probes_are_no_requests_also_after_they_close() -> None:
     sessions = {
-        1: SimpleNamespace(name=PROBE_CLIENT_NAME, taken_count=40),
-        2: SimpleNamespace(name=b"", taken_count=2),
+        1: SimpleNamespace(options=SimpleNamespace(name=PROBE_CLIENT_NAME), taken_count=40),
+        2: SimpleNamespace(options=SimpleNamespace(name=b""), taken_count=2),
     }
     state = SimpleNamespace(sessions=sessions, commands_count=42)
     node: Any = SimpleNamespace(server=SimpleNamespace(state=state))

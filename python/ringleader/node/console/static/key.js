@@ -15,7 +15,7 @@ const situation = (now) => now?.nodes.map((node) => [node.name, node.alive, node
 
 function content(key, found) {
   if (found.trouble) return note("bad", [userText(key), ` cannot be read now: ${found.trouble}`]);
-  if (found.type === "none") return h("p", userText(key), " does not exist. This is where it would be.");
+  if (found.type === "none") return h("p", userText(key), ` does not exist in database ${found.database}. This is where it would be.`);
   const size = found.type === "hash" ? plural(found.fields, "field") : found.bytes != null && bytes(found.bytes);
   const end = found.ttl_ms >= 0 ? `expires in ${duration(found.ttl_ms / 1000)}` : "does not expire";
   return [

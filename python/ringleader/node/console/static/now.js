@@ -6,7 +6,7 @@ import { newestEvents } from "./events.js";
 import { bytes, clock, compact, count, losses, ms, percent, plural } from "./format.js";
 import { addressCard, nodeCard, resourceCard, roundTripCard } from "./nodes.js";
 import { objectCards } from "./objects.js";
-import { badge, card, memoryTone, replicas, table, tile, usage } from "./parts.js";
+import { badge, card, memoryTone, note, replicas, table, tile, usage } from "./parts.js";
 
 const SHARD_STATES = {
   whole: ["good", "healthy"],
@@ -66,7 +66,8 @@ function charts(now, past) {
   const highest = ["cpu", "data_bytes", "resident_bytes"].map((key) => [key, most(now.nodes, key)]);
   const history = [...(past?.samples ?? []).filter((it) => it.at_s < now.at_s), { ...now, ...Object.fromEntries(highest) }];
   return h("div.row.charts",
-    chart("Requests", history, [["per second", "rate"]], { format: count, tick: compact, least: 10 }),
+    chart("Requests", history, [["per second", "rate"], now.is_store && ["of them errors", "errors"]].filter(Boolean),
+      { format: count, tick: compact, least: 10 }),
     chart("Write latency at the leaders", history, [["p50", "p50_ms"], ["p99", "p99_ms"]],
       { format: ms, least: 1, none: "no recent writes" }),
     chart("Lag of live replicas", history, [["log entries at most", "lag"]], { format: count, tick: compact, least: 10 }),
@@ -76,10 +77,12 @@ function charts(now, past) {
     roundTripCard(now));
 }
 
-function gapRemark(past) {
-  const last = past?.samples.findLast((it) => it.rate == null);
-  return last && h("p.soft", `Up to ${clock(last.at_s)}, a node's figures are missing at times. `,
-    "The chart of requests has a gap there, and the other charts show only the other nodes.");
+function missingRemark(past) {
+  const partial = past?.samples.filter((it) => it.missing) ?? [];
+  if (partial.length === 0) return null;
+  const most = Math.max(...partial.map((it) => it.missing));
+  return note("warn", `Up to ${clock(partial.at(-1).at_s)}, the figures of ${plural(most, "node")} are missing, because a node `
+    + "keeps its history in memory. The charts show what the other nodes know, so there may have been more requests.");
 }
 
 function shardTable({ shards, nodes, is_store: isStore }) {
@@ -121,7 +124,7 @@ export function showNow(now, past) {
   const { shown, count: all } = now.shards;
   const remark = shown.length < all && `${shown.length} of ${count(all)}, those in trouble first`;
   const hasDatabases = now.databases.length > 0;
-  show(byId("view-now"), tiles(now), charts(now, past), gapRemark(past), now.objects && objectCards(now),
+  show(byId("view-now"), tiles(now), missingRemark(past), charts(now, past), now.objects && objectCards(now),
     nodeCard(now), resourceCard(now), newestEvents(now, past),
     hasDatabases && card("Databases", "", databaseTable(now)),
     card("Shards", [hasDatabases && "of database 0", policyText(now.policy), remark].filter(Boolean).join(" · "),
