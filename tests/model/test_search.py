@@ -18,6 +18,9 @@ PAXOS_BALLOTS = "paxos", "BALLOTS=3 SLOTS=2 WINDOW=1 LOSSES=0"
 PAXOS_WINDOW = "paxos", "BALLOTS=2 SLOTS=3 WINDOW=2 LOSSES=1"
 PAXOS_RECOVERY = "paxos", "BALLOTS=2 SLOTS=2 WINDOW=1 LOSSES=0 RECOVERY"
 FOUNDING = "founding", "LOSSES=2"
+COUNTERS = "counters", "PEERS=2 IMAGES=1 RISES=3"
+COUNTERS_IMAGES = "counters", "PEERS=1 IMAGES=2 RISES=4"
+COUNTERS_JUMPS = "counters", "PEERS=1 IMAGES=1 RISES=4 CLOCK_JUMPS"
 SEARCHES = [
     RAFT,
     RAFT_CHANGE,
@@ -27,6 +30,9 @@ SEARCHES = [
     PAXOS_WINDOW,
     PAXOS_RECOVERY,
     FOUNDING,
+    COUNTERS,
+    COUNTERS_IMAGES,
+    COUNTERS_JUMPS,
 ]
 
 #: Each fault, the search that must find it, and the property that it violates.
@@ -47,6 +53,12 @@ FAULTS = [
     ("THE_LISTS_ARE_NOT_COMPARED", *FOUNDING, "first_ids_stay_on_one_disk"),
     ("NEW_NODES_RECORD_DISKS", *FOUNDING, "no_node_is_lost_before_the_founding"),
     ("NEW_VOUCHES_ONLY_FOR_ONE_NODE", *FOUNDING, "first_ids_stay_on_one_disk"),
+    ("A_COUNTER_IS_SENT_BEFORE_ITS_SYNC", *COUNTERS_JUMPS, "only_a_restored_node_is_doubted"),
+    ("A_COUNTER_RISES_WITHOUT_ITS_PEER", *COUNTERS_IMAGES, "an_image_is_noticed_by_its_witness"),
+    ("ONE_COUNTER_FOR_ALL", *COUNTERS, "an_image_is_noticed_by_its_witness"),
+    ("THE_COUNTER_IGNORES_THE_CLOCK", *COUNTERS_IMAGES, "an_image_is_noticed_by_its_witness"),
+    ("THE_DOUBT_IS_NOT_SYNCED_FIRST", *COUNTERS_IMAGES, "an_image_is_noticed_by_its_witness"),
+    ("THE_NUMBER_IS_NOT_ADOPTED", *COUNTERS_IMAGES, "an_ended_doubt_stays_ended"),
 ]
 
 
