@@ -21,7 +21,7 @@ from ringleader.node.console import history as console_history
 from ringleader.node.console import locks as console_locks
 from ringleader.runtime.backup import file as backup_file
 from ringleader.runtime.config import outline
-from ringleader.runtime.datadir import addresses
+from ringleader.runtime.datadir import addresses, counters
 from ringleader.runtime.membership import admin_server, discovery, joining, report, standalone
 from ringleader.runtime.membership.map import changes, cluster_map, interfaces, map_file, restored
 from ringleader.runtime.membership.moves import messages
@@ -95,6 +95,7 @@ JSON: dict[str, Any] = {
     "map file": map_file._File,
     "map file content": interfaces.AgentState,
     "addresses file": addresses.AddressRecord,
+    "counters file": counters.CounterRecord,
     "admin key file": admin._File,
     "backup manifest": backup_file.Manifest,
     "restored groups": restored.RestoredGroups,

@@ -148,6 +148,8 @@ PAXOS: list[tuple[int, str, dict[str, Any]]] = [
 
 def msgpack(value: Any) -> bytes:
     """Integers, texts, bytes, arrays and small maps in their shortest forms."""
+    if value is None:
+        return b"\xc0"
     if isinstance(value, bool):
         return b"\xc3" if value else b"\xc2"
     if isinstance(value, int):
@@ -256,6 +258,7 @@ def repairs(first: int, term: int) -> list[tuple[int, str, dict[str, Any]]]:
 
 
 def main() -> None:
+    about, counters = {"level": 2, "knows": 3, "made_at": 2}, [1_799_000_000_000, 7, "ab" * 16]
     hello = [1, "orders", "paxos", "eu-1", "ü" * 20, 2**62 - 1, 1_700_000_000_000]
     write, ordered = [1, 7, "write", [b"SET", b"k", b"\xff"], 5000, 3], [2, 0, "ordered", [], 0, 0]
     reserving = [*ordered, 300, True, True]
@@ -264,15 +267,23 @@ def main() -> None:
             # As the first release says it: it is read, and no longer written.
             **other(
                 *("hello without a map", HELLO),
-                [*hello, "AAECAwQFBgcICQoLDA0ODw==", {}],
+                [*hello, "AAECAwQFBgcICQoLDA0ODw==", {}, None],
                 [*hello, bytes(range(16))],
             ),
-            "again": sealed(HELLO, msgpack([*hello, bytes(range(16)), {}])),
+            "again": sealed(HELLO, msgpack([*hello, bytes(range(16)), {}, None])),
+        },
+        {
+            **other(
+                *("hello", HELLO),
+                [*hello, "AAECAwQFBgcICQoLDA0ODw==", about, None],
+                [*hello, bytes(range(16)), about],
+            ),
+            "again": sealed(HELLO, msgpack([*hello, bytes(range(16)), about, None])),
         },
         other(
-            *("hello", HELLO),
-            [*hello, "AAECAwQFBgcICQoLDA0ODw==", {"level": 2, "knows": 3, "made_at": 2}],
-            [*hello, bytes(range(16)), {"level": 2, "knows": 3, "made_at": 2}],
+            *("hello with counters", HELLO),
+            [*hello, "AAECAwQFBgcICQoLDA0ODw==", about, counters],
+            [*hello, bytes(range(16)), about, counters],
         ),
         other("ping", PING, [300, False], [300, False]),
         other("ping of one that stops", PING, [0, True], [0, True]),

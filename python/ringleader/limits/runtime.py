@@ -210,6 +210,10 @@ POLL_PERIOD_S: Final = 0.1
 #: A node that has had no work for IDLE_AFTER_S does most periodic work only this often.
 IDLE_POLL_PERIOD_S: Final = 0.5
 IDLE_AFTER_S: Final = 1.0
+#: While a node's log grows, its counters for its peers rise this often. It pauses between two
+#: writes of their file, so that the counters of many peers share one.
+COUNTER_PERIOD_S: Final = 1.0
+COUNTER_SAVE_PAUSE_S: Final = 0.2
 #: With more shards awake, a node takes every tick. A sleeping node examines them after each input.
 SLEEP_AWAKE_SHARDS_MAX: Final = 16
 CLAIM_PERIOD_S: Final = 0.25

@@ -21,6 +21,7 @@ These modules assemble them:
     turn        the work of each wake-up of the event loop
     lifecycle   the description of a node, and the one sequence that starts and stops it
     admission   whether the node may vote, given the history of its data directory
+    copies      doubts the vote of a node whose directory may be an older copy
     registry    the replicas that run on the node
     founding    the first map of a cluster, and the replicas with which a node begins
     agent_host  runs the membership agent, which starts and drops all replicas
