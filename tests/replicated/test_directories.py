@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import shutil
+import threading
 from pathlib import Path
 from typing import Any
 
 import pytest
 from replicated.members import Cluster, running
 from runtime.counter import TIMEOUT_S, wait_for
+from support import volumes
 
 from ringleader.errors import IdentityError, RingleaderError
 from ringleader.replicated import Unavailable, new_secret
+from ringleader.runtime.datadir import counters
 
 pytestmark = pytest.mark.soak
 
@@ -126,3 +129,44 @@ def test_a_directory_in_use_keeps_its_certificates(tmp_path: Path) -> None:
         with pytest.raises(IdentityError, match="belongs to me='a'"):
             second.start("b", listed="ab", directory=tmp_path / "a")
         assert files(tmp_path / "a" / "certificates") == before
+
+
+@BOTH
+def test_a_snapshot_of_a_volume_does_not_outvote_the_only_copy(
+    tmp_path: Path, consensus: str
+) -> None:
+    """Only a and b have the command. Then b goes back to an image, after which c has heard it."""
+    with running(tmp_path, consensus=consensus) as cluster:
+        cluster.stop("b")
+        image = shutil.copytree(tmp_path / "b", tmp_path / "image")
+        own = counters.read(image).own.get("c", 0)
+        cluster.start("b")
+        wait_for(
+            lambda: counters.read(tmp_path / "c").heard.get("b", counters.Heard()).counter > own,
+            "c hears b",
+        )
+        cluster.stop("c")
+        assert cluster["a"].get().add(115) == 115
+        cluster.stop()
+        volumes.restore(image, tmp_path / "b")
+        cluster.start("b")
+        cluster.start("c")
+        assert_refuses(cluster, "c", "cannot reach a")
+        assert "restored from a snapshot" in str(cluster["b"].status())
+        assert cluster.start("a").get(timeout=TIMEOUT_S).add(15) == 130
+
+
+def test_no_command_waits_for_the_counters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    hanging, resume = set[Path](), threading.Event()
+
+    def hang(directory: Path, record: counters.CounterRecord) -> None:
+        hanging.add(directory)
+        resume.wait()
+
+    monkeypatch.setattr(counters, "write", hang)
+    with running(tmp_path) as cluster:
+        try:
+            wait_for(lambda: len(hanging) == 3, "all members write their counters")
+            assert [cluster[name].get().add(1) for name in "abc"] == [1, 2, 3]
+        finally:
+            resume.set()

@@ -15,6 +15,7 @@ from unittest.mock import patch
 
 from sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from sim.scenarios.cluster.founding import Founding, OldDirectories
+from sim.scenarios.cluster.images import AllImages, OneImage
 from sim.scenarios.cluster.links import BrokenLinks
 from sim.scenarios.cluster.moves import HungDisk
 from support.injection import Changes, patched
@@ -22,6 +23,7 @@ from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
 from ringleader.runtime.admission import Admission
+from ringleader.runtime.counter_exchange import CounterExchange
 from ringleader.runtime.datadir.disks import MEMBER, Disks
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.lifecycle.cluster_wait import ClusterWait
@@ -389,6 +391,14 @@ MUTANTS = {
     "takeover-does-not-wait-for-the-others": Mutant(
         "20", LocalReplicas.take_over, "it in reports and reports[it].saved >= epoch", "True",
         "none", LostMajority),
+    "only-inodes-show-an-image": Mutant(
+        "15", CounterExchange.on_hello, "if is_mine and ", "if False and ", "none", OneImage),
+    "a-counter-rises-only-on-connecting": Mutant(
+        "15 25", CounterExchange.poll, " or (is_due and risen_at != batch_count)", "", "none",
+        OneImage),
+    "an-image-adopts-no-number": Mutant(
+        "12", CounterExchange._adopt, "if self._on_behind(peer):", "if not self._on_behind(peer):",
+        "none", AllImages),
     "shards-start-before-the-first-map": Mutant(
         "20", LocalReplicas._begin, "if is_early or ", "if ", "none", Founding()),
     "a-new-node-records-disks": Mutant(

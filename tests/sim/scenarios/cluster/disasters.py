@@ -16,7 +16,7 @@ from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
 
-class _Disaster(ClusterScenario):
+class Disaster(ClusterScenario):
     """A simulated run of a settled cluster, with an accident in its middle."""
 
     def __init__(self, settings: Settings) -> None:
@@ -25,6 +25,15 @@ class _Disaster(ClusterScenario):
 
     def play(self) -> None:
         """Bootstrap and use the cluster, have the accident, and check the final state."""
+        self.settle()
+        self.accident([*self.site.nodes.values()])
+        self.wait(self.unfinished)
+        for client in range(self.settings.clients):
+            self.clients.burst(self.site.running()[client % len(self.site.running())], self.random)
+        self.finish()
+
+    def settle(self) -> None:
+        """Bootstrap and use the cluster, and let all replicas catch up."""
         operator = self.operator
         operator.has_locks = not self.site.has_databases and self.random.random() < 0.5
         operator.bootstrap(self.count, self.random.choice((3, 5)) if self.count >= 5 else 3)
@@ -35,11 +44,6 @@ class _Disaster(ClusterScenario):
         self.clients.is_stopped = self.locks.is_stopped = True
         self.wait(self.unsettled)
         self.pass_elections(2)
-        self.accident([*self.site.nodes.values()])
-        self.wait(self.unfinished)
-        for client in range(self.settings.clients):
-            self.clients.burst(self.site.running()[client % len(self.site.running())], self.random)
-        self.finish()
 
     def pass_elections(self, count: float) -> None:
         """Run the simulation for this many election timeouts."""
@@ -50,7 +54,7 @@ class _Disaster(ClusterScenario):
         raise NotImplementedError
 
 
-class EmptyVolumes(_Disaster):
+class EmptyVolumes(Disaster):
     """All nodes stop. All but one start first, without their volumes, which are mounted later."""
 
     def accident(self, nodes: list[Computer]) -> None:
@@ -75,7 +79,7 @@ class EmptyVolumes(_Disaster):
             node.is_wiped = False
 
 
-class LostMajority(_Disaster):
+class LostMajority(Disaster):
     """A majority of one shard's replicas is damaged or lost for good, and the operator recovers.
 
     Sometimes a node that was declared lost returns, or a survivor crashes before or during its

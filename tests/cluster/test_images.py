@@ -1,0 +1,123 @@
+"""Real nodes notice a snapshot of their volume, and take nothing else for one."""
+
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+from cluster.processes import Cluster, wait_until
+from cluster.releases import LAST, release
+from hiredis import ReplyError
+from support import volumes
+
+from ringleader.runtime.datadir import addresses, counters
+
+pytestmark = pytest.mark.soak
+
+NOTICED = "disk is older than a peer remembers"
+
+
+def said(cluster: Cluster, name: str, words: str) -> bool:
+    return words in cluster.nodes[name].log.read_text("utf-8")
+
+
+def snapshot(cluster: Cluster, name: str) -> Path:
+    """Copy a running node's directory as of one moment."""
+    cluster.pause(name)
+    image = shutil.copytree(cluster.nodes[name].directory, cluster.directory / f"{name}.image")
+    cluster.resume(name)
+    return image
+
+
+def write_until_heard(cluster: Cluster, name: str, witness: str) -> None:
+    """Write until the disk of `witness` has a counter that `name` has made after this call."""
+    since_ms = time.time() * 1000
+
+    def is_heard() -> bool:
+        cluster.call(name, "INCR", "count")
+        heard = counters.read(cluster.nodes[witness].directory).heard.get(name)
+        return heard is not None and heard.counter > since_ms
+
+    wait_until(is_heard, f"{witness} hears {name}", step=0.2)
+
+
+@pytest.mark.ci("raft")
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_an_image_decides_no_election(tmp_path: Path, consensus: str) -> None:
+    with Cluster(tmp_path / "c", settings={"shards": 1, "consensus": consensus}) as cluster:
+        cluster.start()
+        image = snapshot(cluster, "eu-3")
+        write_until_heard(cluster, "eu-3", "eu-2")
+        cluster.kill("eu-2")
+        wait_until(lambda: cluster.call("eu-1", "SET", "late", 1) == b"OK", "two nodes write")
+        cluster.kill("eu-1", "eu-3")
+        volumes.restore(image, cluster.nodes["eu-3"].directory)
+        cluster.launch("eu-2", "eu-3")
+        wait_until(lambda: addresses.is_copy(cluster.nodes["eu-3"].directory), "it is doubted")
+        with pytest.raises(ReplyError, match="CLUSTERDOWN"):
+            cluster.call("eu-2", "SET", "after", 1)
+        cluster.start("eu-1")
+        assert cluster.call("eu-2", "GET", "late") == b"1"
+        wait_until(lambda: said(cluster, "eu-3", "vote counts again"), "it catches up")
+        cluster.kill("eu-1", "eu-3")
+        cluster.start("eu-3")
+        assert cluster.call("eu-3", "GET", "late") == b"1"
+        assert [said(cluster, name, NOTICED) for name in cluster.nodes] == [False, False, True]
+
+
+@pytest.mark.parametrize("is_one_gone", [False, True])
+def test_all_volumes_are_restored(tmp_path: Path, is_one_gone: bool) -> None:
+    with Cluster(tmp_path / "c", settings={"shards": 1}) as cluster:
+        cluster.start()
+        cluster.call("eu-1", "SET", "k", "v")
+        images = {}
+        for name, witness in ("eu-1", "eu-2"), ("eu-2", "eu-3"), ("eu-3", "eu-1"):
+            images[name] = snapshot(cluster, name)
+            write_until_heard(cluster, name, witness)
+        cluster.kill()
+        for name, image in images.items():
+            volumes.restore(image, cluster.nodes[name].directory)
+        names = ["eu-1", "eu-2"] if is_one_gone else [*cluster.nodes]
+        cluster.launch(*names)
+        if is_one_gone:
+            path = cluster.nodes["eu-1"].directory / addresses.FILE_NAME
+            wait_until(lambda: said(cluster, "eu-1", NOTICED), "it is doubted")
+            status = " ".join(cluster.run("eu-2", "status", codes=(0, 1)).split())
+            assert f"gone for good, stop this node, delete {path}" in status
+            cluster.stop("eu-1")
+            path.unlink()
+            cluster.launch("eu-1")
+        cluster.wait_ready(*names)
+        assert cluster.call("eu-1", "GETSET", "k", "w") == b"v"
+        for name in names:
+            directory = cluster.nodes[name].directory
+            wait_until(lambda it=directory: not addresses.is_copy(it), "the doubt ends")
+
+
+def test_a_rollback_and_a_second_upgrade_raise_no_doubt(tmp_path: Path) -> None:
+    last = release(LAST, tmp_path / "last")
+    with Cluster(tmp_path / "c", settings={"shards": 1}) as cluster:
+        cluster.nodes["eu-1"].release = last
+        cluster.start()
+        write_until_heard(cluster, "eu-3", "eu-2")
+        for code in (last, None):
+            cluster.kill("eu-3")
+            cluster.nodes["eu-3"].release = code
+            cluster.start("eu-3")
+            wait_until(lambda: cluster.call("eu-3", "INCR", "count"), "it writes")
+        write_until_heard(cluster, "eu-3", "eu-2")
+        assert not any(said(cluster, name, "may lack acknowledged") for name in cluster.nodes)
+
+
+def test_an_idle_cluster_writes_no_counters(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "c", settings={"shards": 1, "locks": {}}) as cluster:
+        cluster.start()
+        write_until_heard(cluster, "eu-1", "eu-2")
+        paths = [node.directory / counters.FILE_NAME for node in cluster.nodes.values()]
+
+        def rests() -> bool:
+            before = [path.stat().st_mtime_ns for path in paths]
+            time.sleep(10)
+            return before == [path.stat().st_mtime_ns for path in paths]
+
+        wait_until(rests, "no file is written")
