@@ -83,7 +83,12 @@ def test_list_of_str(compare: Compare, order: str, goal_ns: float) -> None:
         Case(
             f"Look up a list of {KEYS:,} strings, {order} in memory, {NODES} nodes",
             "key",
-            [ours(keys), ours_hash(keys), rings.fastring_batch(names(NODES), keys), *rivals(keys, *LIST_PEERS)],
+            [
+                ours(keys),
+                ours_hash(keys),
+                rings.fastring_batch(names(NODES), keys),
+                *rivals(keys, *LIST_PEERS),
+            ],
             [AtMost(goal_ns)],
         )
     )

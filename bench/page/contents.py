@@ -48,6 +48,7 @@ HOT_PATHS = Section(
         "text/list",
         "text/column",
         "text/views",
+        "custom/list[md5]",
         "lookup/array",
         "vnodes/build",
         "vnodes/load[10000]",
@@ -73,7 +74,7 @@ HOT_PATHS = Section(
 )
 #: The page's tables of them, each with its suites.
 PATHS_ON_PAGE = {
-    "Text keys": ("scalar", "text"),
+    "Text keys": ("scalar", "text", "custom"),
     "The ring": ("lookup", "vnodes"),
     "The log": ("log",),
     "While nodes are down": ("down",),
@@ -84,6 +85,7 @@ PATHS_IN_README = {
     "text/list[users]": "Look up a list of `user:N`",
     "text/column[users]": "Look up an Arrow column of `user:N`",
     "text/column[uuids]": "Look up an Arrow column of UUIDs",
+    "custom/list[md5]": "Look up a list in a program's own ring, with MD5",
     "lookup/array[1000]": "Look up an array of integers, 1,000 nodes",
     "vnodes/build[1000]": "Place their virtual nodes",
     "down/datacenter[100]": "One key's replicas while a datacenter is down",
@@ -150,6 +152,9 @@ SECTIONS = (
     Section(
         "Other algorithms",
         (
+            "custom/one_key",
+            "custom/list[crc32]",
+            "custom/list[sha256]",
             "formats/ketama_scalar",
             "formats/ketama_bulk",
             "formats/slots_scalar",

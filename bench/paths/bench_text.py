@@ -51,7 +51,9 @@ def ids(kind: str, count: int) -> list[str]:
     return [form.format(*some.choices(words, k=3)) for _ in range(count)]
 
 
-def contest(container: str, kind: str, keys: object, count: int, *peers: columns.ColumnPeer) -> Case:
+def contest(
+    container: str, kind: str, keys: object, count: int, *peers: columns.ColumnPeer
+) -> Case:
     on, out = ring(NODES), np.empty(count, np.uint32)
     verify_owners(on, keys, on.lookup(keys))
     contestants = [

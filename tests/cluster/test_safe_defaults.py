@@ -102,7 +102,7 @@ def test_a_split_repeats_no_job(tmp_path):
     with Cluster(tmp_path, settings=ONE_SHARD) as cluster, ThreadPoolExecutor() as pool:
         cluster.start()
         cluster.call("eu-1", "RPUSH", "q", *range(5000))
-        split, jobs = pool.submit(cluster.admin, "eu-1", "split", "--shards", "2"), []
+        split, jobs = pool.submit(cluster.admin, "eu-1", "split", "--shards", "2", "--force"), []
         with connect(cluster, "eu-2") as worker:
             while not split.done():
                 jobs.append(int(worker.call("BLPOP", "q", 0)[1]))

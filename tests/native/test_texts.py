@@ -162,7 +162,10 @@ def test_a_damaged_view_is_named(simd, at):
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_a_null_is_named_or_kept(simd, layout):
     keys = keys_of(SIZES["all short"], 1300)
-    column, ring = pa.array([*keys[:700], None, *keys[701:]], layout), HashRing(["a", "b"], seed=SEED)
+    column, ring = (
+        pa.array([*keys[:700], None, *keys[701:]], layout),
+        HashRing(["a", "b"], seed=SEED),
+    )
     assert_refused(column, KeyTypeError, 700)
     owners = owners_of(ring, keys)
     owners[700] = 2**32 - 1
