@@ -53,6 +53,7 @@ typedef __m256i flags; /* the result of a comparison */
 #define are_above(a, b) _mm256_cmpgt_epi64(a, b) /* with signs */
 #define are_equal(a, b) _mm256_cmpeq_epi64(a, b)
 #define bits_of(flags) (unsigned)_mm256_movemask_pd(_mm256_castsi256_pd(flags))
+#define has_bits(a, mask) !_mm256_testz_si256(a, mask)
 #define choose(flags, yes, no) _mm256_blendv_epi8(no, yes, flags)
 #define times(a, factor) rl_mul64_avx2(a, all(factor), all((factor) >> 32))
 #define rotated_word(keys, words) rl_xxh3_words_rotated_avx2(keys, words)
@@ -94,6 +95,7 @@ typedef __mmask8 flags;
 #define are_above(a, b) _mm512_cmpgt_epi64_mask(a, b)
 #define are_equal(a, b) _mm512_cmpeq_epi64_mask(a, b)
 #define bits_of(flags) (unsigned)(flags)
+#define has_bits(a, mask) (_mm512_test_epi64_mask(a, mask) != 0)
 #define choose(flags, yes, no) _mm512_mask_blend_epi64(flags, no, yes)
 #define times(a, factor) _mm512_mullo_epi64(a, all(factor))
 #define rotated_word(keys, words) rl_xxh3_words_rotated_avx512(keys, words)

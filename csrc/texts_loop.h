@@ -22,20 +22,21 @@
  *     A bit for each of MEMBERS_STEP sizes that is from `least` to `most`, counted modulo 256.
  * hash_step(most, hasher, part, places, step, out)
  *     Hash STEP keys as members of the class `most`.  For places, see place_of().
- * hash_short(texts, at, progress), hash_short_part(part, progress)
- *     Hash the short cells or views from `at` on, or a part of short keys.  Both return the number
- *     of keys that they have hashed, which may be 0. */
+ * hash_short(texts, at, progress), hash_short_part(texts, part, progress)
+ *     Hash the short cells or views from `at` on, or the first short keys of a part that is not
+ *     checked yet.  Both return the number of keys that they have hashed, which may be 0. */
 
-/* PLACES[m] has the places of the bits that are set in m, one in each byte from the lowest on. */
-#define PLACES_0(p, bits) (p), (p)
-#define PLACES_1(p, bits) PLACES_0(p, bits), PLACES_0((p) | 1ull << (bits), (bits) + 8)
-#define PLACES_2(p, bits) PLACES_1(p, bits), PLACES_1((p) | 2ull << (bits), (bits) + 8)
-#define PLACES_3(p, bits) PLACES_2(p, bits), PLACES_2((p) | 3ull << (bits), (bits) + 8)
-#define PLACES_4(p, bits) PLACES_3(p, bits), PLACES_3((p) | 4ull << (bits), (bits) + 8)
-#define PLACES_5(p, bits) PLACES_4(p, bits), PLACES_4((p) | 5ull << (bits), (bits) + 8)
-#define PLACES_6(p, bits) PLACES_5(p, bits), PLACES_5((p) | 6ull << (bits), (bits) + 8)
-#define PLACES_7(p, bits) PLACES_6(p, bits), PLACES_6((p) | 7ull << (bits), (bits) + 8)
-static const uint64_t PLACES[256] = {PLACES_7(0ull, 0)};
+/* PLACES[m] has the places of the bits that are set in m, one in each byte.  They ascend from the
+ * lowest byte on, because the hardware fetches long keys ahead only if they are read in order. */
+#define PLACES_0(higher) (higher), (higher) << 8
+#define PLACES_1(higher) PLACES_0(higher), PLACES_0((higher) << 8 | 1)
+#define PLACES_2(higher) PLACES_1(higher), PLACES_1((higher) << 8 | 2)
+#define PLACES_3(higher) PLACES_2(higher), PLACES_2((higher) << 8 | 3)
+#define PLACES_4(higher) PLACES_3(higher), PLACES_3((higher) << 8 | 4)
+#define PLACES_5(higher) PLACES_4(higher), PLACES_4((higher) << 8 | 5)
+#define PLACES_6(higher) PLACES_5(higher), PLACES_5((higher) << 8 | 6)
+#define PLACES_7(higher) PLACES_6(higher), PLACES_6((higher) << 8 | 7)
+static const uint64_t PLACES[256] = {PLACES_7(0ull)};
 
 /* COUNTS[m] is the number of those bits. */
 #define COUNTS_2(n) n, n + 1, n + 1, n + 2
@@ -65,18 +66,13 @@ RL_TARGET static size_t deal(const part *keys, int least, int most, uint8_t plac
  * NULL.  Meanwhile, read the table for earlier parts, and fetch the next part. */
 RL_TARGET RL_INLINE void hash_steps(const int most, const part *keys, const uint8_t *places,
                                     size_t count, progress *shared) {
-    enum { LEAD = 32 }; /* the table's bytes are fetched so many keys before they are read */
     progress to = *shared; /* no store can change a local */
     for (size_t i = 0; i < count; i += STEP) {
         for (size_t at = 0; at < to.fetch_bytes; at += 64)
             rl_prefetch(bytes_at(to.unfetched + at, 0));
         to.unfetched += to.fetch_bytes;
         hash_step(most, to.hasher, keys, places, i, to.hashes);
-        if (to.hashes - to.unread < LEAD + STEP) continue;
-        RL_UNROLL(8)
-        for (size_t k = LEAD; k < LEAD + STEP; k++)
-            rl_prefetch(to.table.bytes + (to.unread[k] >> to.table.shift));
-        read_table(&to, STEP);
+        read_table_behind(&to, to.hashes, STEP);
     }
     *shared = to;
 }
@@ -103,18 +99,18 @@ static const size_class CLASSES[] = {EACH_CLASS(LIST_CLASS)};
 enum { CLASS_COUNT = sizeof CLASSES / sizeof *CLASSES, CLASSED_BYTES_MIN = 4 };
 
 /* Hash the keys that are too short or too long for a class. */
-RL_TARGET static void hash_singly(const part *keys, const progress *to) {
-    enum { AHEAD = 4, FETCHED_BYTES_MAX = 256 }; /* the hardware fetches the rest of a longer key */
+RL_TARGET static RL_NOINLINE void hash_singly(const part *keys, const progress *to) {
     uint8_t places[PART + 8];
+    rl_span spans[PART];
+    uint64_t hashes[PART];
     const size_t count = deal(keys, RL_XXH3_SHORT_BYTES_MAX + 1, CLASSED_BYTES_MIN - 1, places);
+    if (count == 0) return;
     for (size_t i = 0; i < count; i++) {
-        const uintptr_t start = keys->starts[places[i]], later = keys->starts[places[i + AHEAD]];
-        const size_t later_size = keys->ends[places[i + AHEAD]] - later;
-        for (size_t at = 0; at < later_size && at < FETCHED_BYTES_MAX; at += 64)
-            rl_prefetch(bytes_at(later + at, 0));
-        to->hashes[places[i]] = rl_xxh3_bytes(bytes_at(start, 0), keys->ends[places[i]] - start,
-                                              to->hasher->seed, to->hasher->secret);
+        const uintptr_t start = keys->starts[places[i]];
+        spans[i] = (rl_span){bytes_at(start, 0), keys->ends[places[i]] - start};
     }
+    rl_hash_in_order(to->hasher, spans, count, hashes);
+    for (size_t i = 0; i < count; i++) to->hashes[places[i]] = hashes[i];
 }
 
 /* Whether to hash all keys in order as members of a class, and then the few others again.  A class
@@ -183,7 +179,7 @@ RL_INLINE void plan_fetches(const rl_texts *texts, const part *keys, progress *t
     if (extent <= keys->count * RL_XXH3_SHORT_BYTES_MAX) {
         to->unfetched = keys->starts[first] + (extent < DISTANCE_MIN ? DISTANCE_MIN : extent);
         to->fetch_bytes = extent * STEP / keys->count;
-    } else { /* they lie about in memory, or are long */
+    } else if (texts->layout == RL_TEXTS_VIEWS) { /* they may lie about in memory */
         for (size_t i = first; i <= last; i++) rl_prefetch(bytes_at(keys->starts[i], 0));
     }
 }
@@ -199,10 +195,14 @@ RL_TARGET size_t RL_TEXTS_LOOP(const rl_hasher *hasher, const rl_texts *texts, u
         const size_t at = (size_t)(to.hashes - out);
         keys.count = count - at < PART ? count - at : PART;
         if (keys.count == 0 || !find_bounds(texts, at, &keys)) break;
+        const size_t short_count = hash_short_part(texts, &keys, &to);
+        if (short_count > 0) {
+            keys.count = short_count;
+            continue;
+        }
         measure(&keys);
         keys.after_starts = keys.before_ends = 0;
         if (is_in_order && !lie_within(texts, &keys)) break;
-        if (hash_short_part(&keys, &to) != 0) continue;
         plan_fetches(texts, &keys, &to);
         if (!hash_part(&keys, &to)) break;
     }

@@ -108,6 +108,8 @@ RL_INLINE void hash_step(const int most, const rl_hasher *hasher, const part *ke
 
 /* Without vectors, short keys gain nothing from a loop of their own. */
 RL_INLINE size_t hash_short(const rl_texts *texts, size_t at, progress *to) { return 0; }
-RL_INLINE size_t hash_short_part(const part *keys, progress *to) { return 0; }
+RL_INLINE size_t hash_short_part(const rl_texts *texts, const part *keys, progress *to) {
+    return 0;
+}
 
 #endif

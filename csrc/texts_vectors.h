@@ -36,8 +36,7 @@ RL_TARGET RL_INLINE void bounds_of_offsets(const uint8_t *offsets, const size_t 
 }
 
 /* Find the bounds of the views from `i` on, as long as the long ones lie within one buffer, and
- * return where that ends.  Short and long ones take the same way: no predictor learns their order.
- */
+ * return where that ends.  Short and long ones take the same way, in whatever order. */
 RL_TARGET RL_INLINE size_t views_in_buffer(const uint8_t *views, const rl_view_buffers *buffers,
                                            uint32_t buffer, size_t i, part *keys) {
     static const uint64_t INSIDE[] = {4, 20, 36, 52, 68, 84, 100, 116};
@@ -239,83 +238,98 @@ RL_TARGET RL_INLINE lanes sizes_of_padded(lanes low, lanes high) {
     return choose(are_short, bytes, plus(bytes, all(8)));
 }
 
+/* A step computes each line of XXH3 that one of its keys needs.  It goes on computing that line for
+ * some more keys, so that its branches are predicted whether the line is rare or frequent. */
+typedef struct recent_lines {
+    size_t mixed_until; /* the keys of a step had neither all 5 to 8 bytes, nor all 9 to 16 */
+    size_t tiny_until;  /* a key had fewer than 4 bytes */
+} recent_lines;
+
+/* Whether all sizes are from `least` up to `least + count`, where `count` is a power of two. */
+RL_TARGET RL_INLINE int are_within(lanes sizes, uint64_t least, uint64_t count) {
+    return !has_bits(minus(sizes, all(least)), all(~(count - 1)));
+}
+
+/* The hashes of the keys from `i` on, which have up to 16 bytes.  `first` has their first 8 bytes,
+ * and `last` the last 8 bytes of those that have more. */
+RL_TARGET RL_INLINE lanes hash_to_16(uint64_t seed, lanes first, lanes last, lanes sizes, size_t i,
+                                     recent_lines *lines) {
+    enum { KEYS_MORE = 64 };
+    const int is_calm = i >= lines->mixed_until;
+    if (is_calm && are_within(sizes, 9, 8)) return xxh3_to_16(seed, first, last, sizes);
+    const lanes words = join_halves(first, left_by(first, minus(all(64), left(sizes, 3))));
+    lanes h = xxh3_to_8(seed, words, sizes);
+    if (is_calm && are_within(sizes, 5, 4)) return h;
+    const flags are_tiny = are_above(all(4), sizes);
+    h = choose(are_above(sizes, all(8)), xxh3_to_16(seed, first, last, sizes), h);
+    const int is_even = are_within(sizes, 9, 8) | are_within(sizes, 5, 4);
+    lines->mixed_until = is_even ? lines->mixed_until : i + KEYS_MORE;
+    lines->tiny_until = bits_of(are_tiny) == 0 ? lines->tiny_until : i + KEYS_MORE;
+    return i < lines->tiny_until ? choose(are_tiny, xxh3_to_3(seed, first, sizes), h) : h;
+}
+
+/* The same for keys that begin cells of 16 bytes, whose other bytes are ignored. */
+RL_TARGET RL_INLINE lanes hash_cells(uint64_t seed, lanes low, lanes high, lanes sizes, size_t i,
+                                     recent_lines *lines) {
+    const lanes bits = left(sizes, 3);
+    const lanes last =
+        bits_or(right_by(low, minus(bits, all(64))), left_by(high, minus(all(128), bits)));
+    return hash_to_16(seed, low, last, sizes, i, lines);
+}
+
 enum { SHORT_PART, SHORT_VIEWS, SHORT_CELLS, SHORT_CELLS_OF_16 };
 
-/* Hash keys of up to 16 bytes in order, from one load each, whose other bytes are ignored.  Returns
- * `count`, or fewer before a long view.  `source` is a constant.
- *
- * A step computes each line of XXH3 that one of its keys needs.  It goes on computing that line for
- * some steps more, so that its branches are predicted whether the line is rare or frequent. */
+/* Hash keys of up to 16 bytes in order, whatever their classes.  Returns `count`, or fewer before a
+ * longer or damaged key.  `source` is a constant. */
 RL_TARGET RL_INLINE size_t short_keys(const int source, const rl_texts *texts, const uint8_t *items,
                                       const part *keys, size_t count, progress *shared) {
-    enum { STEPS_MORE = 64 / STEP, LAG = 32 /* a hash is read so many keys after it was stored */ };
     progress to = *shared; /* no store can change a local */
     const uint64_t seed = to.hasher->seed;
     const size_t width = source == SHORT_CELLS ? texts->width : 16;
-    const int is_padded = source != SHORT_PART && texts->layout == RL_TEXTS_PADDED;
+    const int is_padded = texts->layout == RL_TEXTS_PADDED;
     const lanes low_mask = right_by(all(UINT64_MAX), all(width < 8 ? 64 - 8 * width : 0));
     const lanes high_mask = right_by(all(UINT64_MAX), all(128 - 8 * width));
-    size_t i = 0, mixed_until = 0, tiny_until = 0;
+    recent_lines lines = {0, 0};
+    size_t i = 0;
     for (; i < count; i += STEP) {
-        lanes low, high, sizes;
-        if (source == SHORT_PART || source == SHORT_CELLS) {
-            addresses starts;
-            RL_UNROLL(8)
-            for (size_t k = 0; k < STEP; k++)
-                starts.of[k] =
-                    source == SHORT_PART ? keys->starts[i + k] : (uintptr_t)items + (i + k) * width;
-            const lanes even = sixteens_at(starts, 0, 0), odd = sixteens_at(starts, 1, 0);
-            low = V(unpacklo_epi64)(even, odd), high = V(unpackhi_epi64)(even, odd);
-            items = source == SHORT_PART ? bytes_at(starts.of[0], 0) : items;
-        } else {
-            split_cells(items + 16 * i, &low, &high);
+        addresses starts, ends;
+        lanes low, high, h;
+        RL_UNROLL(8)
+        for (size_t k = 0; k < STEP; k++) {
+            starts.of[k] =
+                source == SHORT_PART ? keys->starts[i + k] : (uintptr_t)items + (i + k) * width;
+            ends.of[k] = source == SHORT_PART ? keys->starts[i + k + 1] : 0;
         }
         RL_UNROLL(2)
         for (size_t at = 0; at < 16 * STEP; at += 64)
-            rl_prefetch_beyond(items, (source == SHORT_PART ? 0 : i * width) + AHEAD_BYTES + at);
-        /* Binary UUIDs and digests fill their cells, and need no shifts. */
-        if (source == SHORT_CELLS_OF_16 &&
-            (!is_padded || bits_of(are_equal(right(high, 56), all(0))) == 0)) {
-            store(to.hashes + i, xxh3_to_16(seed, low, high, all(16)));
-            if (to.hashes + i - to.unread >= LAG) read_table(&to, STEP);
-            continue;
-        }
+            rl_prefetch(bytes_at(starts.of[0], AHEAD_BYTES + at));
         if (source == SHORT_PART) {
-            sizes = minus(load(keys->ends + i), load(keys->starts + i));
+            const lanes sizes = minus(load(keys->starts + i + 1), load(keys->starts + i));
+            const int are_short = are_within(sizes, 9, 8) || are_within(sizes, 5, 4) ||
+                                  are_within(bits_or(sizes, minus(all(16), sizes)), 0, 32);
+            if (RL_UNLIKELY(!are_short)) break;
+            h = hash_to_16(seed, words_at(starts, 0, 8), words_at(ends, -8, 8), sizes, i, &lines);
         } else if (source == SHORT_VIEWS) {
-            sizes = bits_and(low, all(UINT32_MAX));
+            split_cells(items + 16 * i, &low, &high);
+            const lanes sizes = bits_and(low, all(UINT32_MAX));
             if (RL_UNLIKELY(bits_of(are_above(sizes, all(RL_VIEW_INLINE_BYTES))))) break;
-            low = join_halves(right(low, 32), left(high, 32)), high = right(high, 32);
-        } else if (source == SHORT_CELLS_OF_16) {
-            sizes = sizes_of_padded(low, high);
-        } else if (is_padded) {
-            sizes = sizes_of_padded(bits_and(low, low_mask), bits_and(high, high_mask));
-        } else {
-            sizes = all(width);
+            low = join_halves(right(low, 32), left(high, 32));
+            h = hash_cells(seed, low, right(high, 32), sizes, i, &lines);
+        } else if (source == SHORT_CELLS) {
+            const lanes even = sixteens_at(starts, 0, 0), odd = sixteens_at(starts, 1, 0);
+            low = V(unpacklo_epi64)(even, odd), high = V(unpackhi_epi64)(even, odd);
+            const lanes sizes =
+                !is_padded ? all(width)
+                           : sizes_of_padded(bits_and(low, low_mask), bits_and(high, high_mask));
+            h = hash_cells(seed, low, high, sizes, i, &lines);
+        } else { /* binary UUIDs and digests fill their cells, and need no shifts */
+            split_cells(items + 16 * i, &low, &high);
+            h = !is_padded || bits_of(are_equal(right(high, 56), all(0))) == 0
+                    ? xxh3_to_16(seed, low, high, all(16))
+                    : hash_cells(seed, low, high, sizes_of_padded(low, high), i, &lines);
         }
-        const lanes bits = left(sizes, 3);
-        const flags are_longer = are_above(sizes, all(8));
-#define LONGER_KEYS                                                                                \
-    xxh3_to_16(seed, low,                                                                          \
-               bits_or(right_by(low, minus(bits, all(64))), left_by(high, minus(all(128), bits))), \
-               sizes)
-        lanes h;
-        if (i >= mixed_until && bits_of(are_longer) == ALL_LANES) {
-            h = LONGER_KEYS;
-        } else {
-            const flags are_tiny = are_above(all(4), sizes);
-            h = xxh3_to_8(seed, join_halves(low, left_by(low, minus(all(64), bits))), sizes);
-            if (i < mixed_until || bits_of(are_longer) != 0) {
-                h = choose(are_longer, LONGER_KEYS, h);
-                const size_t is_mixed = bits_of(are_longer) - 1 < ALL_LANES - 1;
-                mixed_until = is_mixed ? i + STEPS_MORE * STEP : mixed_until;
-            }
-            tiny_until = bits_of(are_tiny) != 0 ? i + STEPS_MORE * STEP : tiny_until;
-            if (i < tiny_until) h = choose(are_tiny, xxh3_to_3(seed, low, sizes), h);
-        }
-#undef LONGER_KEYS
         store(to.hashes + i, h);
-        if (to.hashes + i - to.unread >= LAG) read_table(&to, STEP);
+        read_table_behind(&to, to.hashes + i, STEP);
     }
     *shared = to;
     return i - i % PART_STEP;
@@ -335,9 +349,16 @@ RL_TARGET static RL_NOINLINE size_t hash_short(const rl_texts *texts, size_t at,
     return short_keys(SHORT_CELLS, texts, items, NULL, count - count % PART_STEP, to);
 }
 
-RL_TARGET static RL_NOINLINE size_t hash_short_part(const part *keys, progress *to) {
-    if (keys->most_size > 16 || keys->after_starts < 16) return 0;
-    return short_keys(SHORT_PART, NULL, NULL, keys, keys->count, to);
+/* Eight bytes are loaded from each start, and before each end.  If the part begins far enough from
+ * both ends of the data, no run of short keys makes those loads leave it. */
+RL_TARGET static RL_NOINLINE size_t hash_short_part(const rl_texts *texts, const part *keys,
+                                                    progress *to) {
+    if (texts->layout != RL_TEXTS_OFFSETS) return 0;
+    const uint64_t start = keys->starts[0] - (uintptr_t)texts->data;
+    if (start < texts->first + 8 || start > texts->last) return 0;
+    const uint64_t safe_count = (texts->last - start) / 16 / PART_STEP * PART_STEP;
+    return short_keys(SHORT_PART, texts, NULL, keys,
+                      safe_count < keys->count ? safe_count : keys->count, to);
 }
 
 #endif

@@ -77,8 +77,8 @@ LIBRARIES = {
         "It compiles loops that were written for these benchmarks, before the time is taken. "
         "They hash integers with SplitMix64, and run 16 binary searches together on one core. "
         "With buckets, and behind another library's hash, they search from a table of each "
-        "bucket's first point instead. For Arrow's text, they have a hash with one wide product for "
-        "each 16 bytes, which is cheaper than XXH3.",
+        "bucket's first point instead. For Arrow's text, they have a hash with one wide product "
+        "for each 16 bytes, which is cheaper than XXH3.",
         "numba",
     ),
     "NumPy": Library(
