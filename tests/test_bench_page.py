@@ -427,7 +427,7 @@ def test_the_hot_paths_are_written_alone_until_a_whole_run_replaces_them(
 
     monkeypatch.setattr(command.plot, "drawn", lambda run: b"")
     case = paired("Look up", ringleader=[2, 2], numba=[8, 8], loop=[1, 1]) | {"others": 0.4}
-    run = results({"lookup/array[1000]": {"paired": case}}, commit="ba9876543210")
+    run = results({"text/column[users]": {"paired": case}}, commit="ba9876543210")
     before, options = generated(), ["--root", str(copy), "--hot-paths"]
     assert command.main([saved(copy, only(run, "lookup")), *options]) == 1
     suites = map(contents.suite_of, contents.HOT_PATHS.cases)

@@ -204,6 +204,8 @@ def test_refusals_of_columns(bounded: ModuleType) -> None:
 class Cell:
     """A locator that is nothing but a table and its nodes."""
 
+    _every_key = None
+
     def __init__(self) -> None:
         self.table: Any = None
 

@@ -10,11 +10,12 @@ import tracemalloc
 import numpy as np
 import pytest
 
-from ringleader import HashRing, hashing
+from ringleader import HashRing, hashing, kernels
 from ringleader.errors import ColumnError, KeyEncodingError, KeyTypeError
 
 pa = pytest.importorskip("pyarrow")
 xxhash = pytest.importorskip("xxhash")
+pytestmark = pytest.mark.skipif(kernels.PURE, reason="It tests loops that only C has.")
 
 SEED = 2**63 + 7
 #: Each class of XXH3 alone, one class with a few other keys, and mixtures.
