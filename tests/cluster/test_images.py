@@ -84,6 +84,7 @@ def test_all_volumes_are_restored(tmp_path: Path, is_one_gone: bool) -> None:
             wait_until(lambda: said(cluster, "eu-1", NOTICED), "it is doubted")
             status = " ".join(cluster.run("eu-2", "status", codes=(0, 1)).split())
             assert f"gone for good, stop this node, delete {path}" in status
+            assert "as long as the data on eu-3 is intact" in status
             cluster.stop("eu-1")
             path.unlink()
             cluster.launch("eu-1")

@@ -146,3 +146,9 @@ def test_the_status_and_the_console_have_the_same_warnings(replicas, limits, war
     found = merge_statuses(config, answers)["warnings"]
     assert [it[: len(start)] for it, start in zip(found, warnings, strict=True)] == warnings
     assert finish(overview.summary(config, answers, {}, None))["warnings"] == found
+
+
+def test_an_older_copy_does_not_count_as_having_the_data():
+    copy = NodeState(is_copy=True)
+    assert assess(THREE, "c", b=copy)["safe"].endswith("as long as the data on c is intact")
+    assert not assess(THREE, "c", a=copy, b=copy)["safe"]
