@@ -233,7 +233,7 @@ class Nameless(tzinfo):
     dst = tzname = lambda self, at: None  # type: ignore[assignment]
 
 
-def test_arguments_are_converted_as_released_programs_expect_but_lose_nothing() -> None:
+def test_arguments_are_converted_as_in_the_fast_form_but_lose_nothing() -> None:
     stored = Stored(Model(holding(list[Paid], list), ""))
     stored.call("put", ({"amount": 5},))
     assert stored.call("get") == [Paid(5)]

@@ -15,7 +15,7 @@ answer is linearizable, and a query that stalls its leader may never get one tha
 But a late `DeadlineExceeded` does not count, because a pause of that leader may have caused it.
 
 A shard that replays its commands does not know their coded form (`methods.py`). Until a result has
-shown that it does, the commands after a coded one wait. If that is refused, its released form takes
+shown that it does, the commands after a coded one wait. If that is refused, its fast form takes
 its place, so the order holds.
 """
 
@@ -108,14 +108,14 @@ class Call:
 
 
 def _fall_back(call: Call) -> bool:
-    """Give a call the released form of its method, and return whether its arguments allow that."""
-    method, older = call.method, call.method.fallback
-    assert older is not None
+    """Give a call the fast form of its method, and return whether its arguments allow that."""
+    method, fast = call.method, call.method.fallback
+    assert fast is not None
     try:
-        call.arguments = older.pack_all(tuple(method.arguments(call.arguments)))
+        call.arguments = fast.pack_all(tuple(method.arguments(call.arguments)))
     except Exception:
         return False
-    call.method = older
+    call.method = fast
     return True
 
 
@@ -418,7 +418,7 @@ class ClientSession:
     def _repeats_probe(self, call: Call, result: bytes, now_s: float) -> bool:
         """Learn the shard's mode from a result of the probe. Return whether it is sent again."""
         if result != NO_METHOD and call.method.fallback is None:
-            self._replays_until_s = now_s + OBJECT_FALLBACK_S  # only the released form has worked
+            self._replays_until_s = now_s + OBJECT_FALLBACK_S  # only the fast form has worked
         elif result != NO_METHOD:
             self._knows_coded = True
         if result != NO_METHOD or call.method.fallback is None or not _fall_back(call):
