@@ -16,11 +16,6 @@ writes logs to disk, and `ringleader.sim` tests both.
 `import ringleader` does not load NumPy. Each part of the package is loaded on its first use.
 """
 
-from ringleader._internal import pid1 as _pid1
-
-_pid1.obey_sigterm()
-
-# ruff: noqa: E402
 # This import selects the compiled or the plain form of all other modules, so it cannot wait.
 from ringleader import kernels as kernels
 from ringleader._internal.lazy import lazy_exports

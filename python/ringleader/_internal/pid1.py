@@ -1,7 +1,7 @@
-"""Makes the `ringleader` command obey SIGTERM from its first line on, as a container's process 1.
+"""Makes the `ringleader` command obey SIGTERM from its start on, as a container's process 1.
 
-Linux discards a signal to process 1 unless that process has a handler for it. This module runs
-before all others, so it imports only what the interpreter has loaded already.
+Linux discards a signal to process 1 unless that process has a handler for it. The command calls
+this module before its slow imports, so it imports only what the interpreter has loaded already.
 """
 
 import os
@@ -9,12 +9,11 @@ import sys
 
 
 def obey_sigterm() -> None:
-    """End this process at a SIGTERM, if it is process 1 and runs the `ringleader` command.
+    """End this process at a SIGTERM, if it is process 1.
 
-    A command that must stop cleanly installs its own handler later. A program that only imports
-    ringleader keeps its signals as they are.
+    A command that must stop cleanly installs its own handler later.
     """
-    if sys.platform == "win32" or not _is_command():
+    if sys.platform == "win32":
         return
     import _signal  # type: ignore[import-not-found]  # `signal` would take milliseconds to load
 
@@ -31,10 +30,3 @@ def exit_at_once(number: int, frame: object) -> None:
     An exception could be swallowed, for example by a callback of the import system.
     """
     os._exit(0 if sys.argv[1:2] in (["serve"], ["up"]) else 128 + number)
-
-
-def _is_command() -> bool:
-    """Return whether the program is the script `ringleader`, or `python -m ringleader`."""
-    if sys.argv[:1] == ["-m"]:  # Python is still looking for the module
-        return sys.orig_argv[-len(sys.argv)] in ("ringleader", "-mringleader")
-    return bool(sys.argv) and os.path.basename(sys.argv[0]) == "ringleader"
