@@ -42,7 +42,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Python that is compiled as it stands: `COMPILED` in kernels.py.
 KERNELS := python/ringleader/kernels.py
 CORES   := $(subst .,/,$(shell sed -n '/^COMPILED = /,/^$$/s/.*"\(.*\)",.*/\1/p' $(KERNELS)))
-KERNEL_SOURCES := setup.py $(wildcard csrc/*.[ch] pyx/*.pyx pyx/*.h) \
+KERNEL_SOURCES := setup.py pyx/building.py $(wildcard csrc/*.[ch] pyx/*.pyx pyx/*.h) \
 	$(shell find pyx python -name '*.pxd') $(wildcard python/ringleader/pure.txt)
 SOURCES := $(KERNEL_SOURCES) $(KERNELS) $(CORES:%=python/%.py)
 TOOLS   := $(VENV)/.tools

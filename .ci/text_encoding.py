@@ -28,7 +28,7 @@ def uses_the_locale(call: ast.Call) -> bool:
 
 def findings() -> Iterator[tuple[Path, ast.Call]]:
     files = [path for folder in FOLDERS for path in sorted(Path(folder).rglob("*.py"))]
-    for path in (Path("setup.py"), *files):
+    for path in (Path("setup.py"), Path("pyx/building.py"), *files):
         for node in ast.walk(ast.parse(path.read_bytes())):
             if isinstance(node, ast.Call) and uses_the_locale(node):
                 yield path, node

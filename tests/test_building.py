@@ -31,7 +31,7 @@ SOURCES = {
     "python/ringleader/kernels.py": 'COMPILED = ["ringleader.core"]',
     "python/ringleader/core.py": "from ringleader._native.kernel import NUMBER",
 }
-COPIED = ("setup.py", "python/ringleader/_internal/cgroup.py")
+COPIED = ("setup.py", "pyx/building.py", "python/ringleader/_internal/cgroup.py")
 
 pytest.importorskip("Cython")
 pytestmark = [pytest.mark.soak, pytest.mark.needs("cc")]

@@ -78,8 +78,9 @@ def make(output: Path, command: Words, inputs: str) -> str:
 
 def generated(with_cores: bool) -> dict[str, Path]:
     """Return the generated C of each module, by the module's path without a suffix."""
-    own = f"release-{sys.implementation.cache_tag}-numpy-{version('numpy')}"  # as in setup.py
-    edition = zlib.crc32((CHECKOUT / "setup.py").read_bytes())
+    own = f"release-{sys.implementation.cache_tag}-numpy-{version('numpy')}"
+    files = (CHECKOUT / name for name in ("setup.py", "pyx/building.py"))  # as `Plan.build_base`
+    edition = zlib.crc32(b"".join(file.read_bytes() for file in files))
     folder = CHECKOUT / f"build/{own}-{edition:08x}/cython"
     kernels = ["_cyutility", *(path.stem for path in CHECKOUT.glob("pyx/*.pyx"))]
     found = {f"ringleader/_native/{name}": folder / f"pyx/{name}.c" for name in sorted(kernels)}
