@@ -407,7 +407,7 @@ def test_replicas_that_share_a_circle_are_more_even(
     if policy.spread == "node":
         assert ring.stats(policy).load[ring.names.index("heavy")] == pytest.approx(1, abs=0.1)
     ring.set_weight("heavy", 0)
-    assert ring.table.counts()[ring.names.index("heavy")] == 0
+    assert ring.table.state.counts()[ring.names.index("heavy")] == 0
     assert HashRing.from_bytes(ring.to_bytes()) == ring
 
 
@@ -547,7 +547,7 @@ def test_zones_that_come_and_go_change_the_circles() -> None:
         ring.remove_node("x")
         assert HashRing.from_bytes(ring.to_bytes()) == ring
     assert len(ring.get_nodes("key", 3)) == 3
-    assert (ring.table.counts() > 0).all()
+    assert (ring.table.state.counts() > 0).all()
 
 
 # --- bad input ----------------------------------------------------------------------------------
