@@ -115,7 +115,7 @@ if sys.platform == "linux" and not is_checked:
     glue_args += ["-fno-asynchronous-unwind-tables"]  # for C stack traces, build `debug`
 
 
-# --- what is built ---------------------------------------------------------------------------------
+# --- what is built --------------------------------------------------------------------------------
 
 
 def extension(name: str, source: str, depends: list[str]) -> Extension:

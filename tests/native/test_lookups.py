@@ -30,9 +30,9 @@ from ringleader.placement import (
     Maglev,
     RedisSlots,
     Rendezvous,
-    located,
+    base_locator,
 )
-from ringleader.placement.located import Located
+from ringleader.placement.base_locator import BaseLocator
 
 pytestmark = pytest.mark.skipif(kernels.PURE, reason="the reference has no direct path")
 
@@ -108,7 +108,7 @@ def test_results_and_errors_are_those_of_the_general_path(make: Callable[[], Any
     locator = make()
     for keys in columns():
         for name, options in CALLS:
-            direct = getattr(Located, name)
+            direct = getattr(BaseLocator, name)
             wanted = outcome(direct.__wrapped__, locator, keys, **options)
             assert outcome(direct, locator, keys, **options) == wanted, (name, options, keys)
 
@@ -129,7 +129,7 @@ def test_replicas_and_their_groups_are_those_of_the_general_path(make: Callable[
             ("group_keys", {}),
             ("group_keys", {"rows": True}),
         ):
-            direct = getattr(Located, name)
+            direct = getattr(BaseLocator, name)
             general = outcome(direct.__wrapped__, locator, keys, n, **given, **more)
             assert outcome(direct, locator, keys, n, **given, **more) == general, (name, n, given)
 
@@ -195,7 +195,7 @@ def test_snapshots_and_mapped_rings_do_not_take_the_general_path(
 
 def test_plain_containers_do_not_take_the_general_path(monkeypatch: pytest.MonkeyPatch) -> None:
     for general in ("columns", "owners"):
-        monkeypatch.delattr(located, general)
+        monkeypatch.delattr(base_locator, general)
     for locator in (changed_ring(), JumpHash(5), KetamaRing(NAMES, int_keys="text")):
         for collect in (list, tuple, np.array, *COLLECTIONS):
             for name, options in CALLS:

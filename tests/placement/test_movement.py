@@ -20,13 +20,13 @@ from ringleader.placement import (
     TokenRing,
     moved,
 )
-from ringleader.placement.located import Located
+from ringleader.placement.base_locator import BaseLocator
 from ringleader.placement.movement import due_shares
 
 CIRCLE = 1 << 64
 
 
-class Unranged(Located):
+class Unranged(BaseLocator):
     """A locator that cuts nothing into ranges."""
 
     def __init__(self, names: list[str]) -> None:

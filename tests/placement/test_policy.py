@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from ringleader import HashRing, Node, Replicas, errors, hashing, kernels, limits
 from ringleader.placement import points, topology
-from ringleader.placement.placers import PlacerLocator
+from ringleader.placement.base_locator import BaseLocator
 from ringleader.placement.ranges import Space
 
 pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
@@ -44,7 +44,7 @@ class TokenRing(points.PointRing):
         return Space("hash", "xxh3")
 
 
-class Jumping(PlacerLocator):
+class Jumping(BaseLocator):
     """A locator by placer, whose nodes all take part."""
 
     def __init__(self, nodes: Sequence[Node]) -> None:

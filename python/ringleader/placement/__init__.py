@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from ringleader.placement.function import FunctionLocator
     from ringleader.placement.jump import JumpHash
     from ringleader.placement.ketama import KetamaRing
-    from ringleader.placement.locator import Locator
     from ringleader.placement.maglev import Maglev
     from ringleader.placement.memento import MementoHash
     from ringleader.placement.movement import KeyMovement, Movement, moved, plan_phases
@@ -27,6 +26,7 @@ if TYPE_CHECKING:
     from ringleader.placement.partitions import Moves, Partitions, PartitionStats, Rebalance
     from ringleader.placement.phases import Phase
     from ringleader.placement.plan import Plan, Step
+    from ringleader.placement.protocols import Locator
     from ringleader.placement.ranges import Ranges, Space
     from ringleader.placement.rendezvous import Rendezvous
     from ringleader.placement.ring import HashRing
@@ -57,7 +57,7 @@ _HOMES = {
     "KeyDrop": "transfers",
     "KeyMovement": "movement",
     "KeyTransfer": "transfers",
-    "Locator": "locator",
+    "Locator": "protocols",
     "Maglev": "maglev",
     "MementoHash": "memento",
     "Movement": "movement",

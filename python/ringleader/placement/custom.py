@@ -33,15 +33,16 @@ from ringleader.errors import (
 )
 from ringleader.keys import Column, Kernel, Key, KeyColumn
 from ringleader.placement import foreign, saved
-from ringleader.placement.bases import RingPlacer
+from ringleader.placement.base_locator import heading
 from ringleader.placement.digest import GIVEN, Digest
-from ringleader.placement.located import heading, swapped
 from ringleader.placement.node import Node, as_node, sorted_nodes
+from ringleader.placement.node_lists import swapped
 from ringleader.placement.own_keys import own_keys
 from ringleader.placement.points import PointRing
 from ringleader.placement.ranges import CIRCLE, Ranges, Space
 from ringleader.placement.snapshot import Snapshot
 from ringleader.placement.stats import RingStats
+from ringleader.placement.tables import RingPlacer
 from ringleader.placement.topology import Replicas
 from ringleader.placement.values import checked_int
 

@@ -22,10 +22,10 @@ from ringleader.errors import (
     nearest,
 )
 from ringleader.keys import Column, KeyColumn, check_out
-from ringleader.placement.bases import TableLocator
 from ringleader.placement.basic_locator import BasicLocator
 from ringleader.placement.node import Node, sorted_nodes
 from ringleader.placement.own_keys import own_keys
+from ringleader.placement.tables import TableLocator
 from ringleader.placement.topology import Replicas
 from ringleader.placement.values import checked_int
 

@@ -11,7 +11,7 @@ from functools import partial
 from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import NodeTypeError
-from ringleader.placement import bases
+from ringleader.placement import tables
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ else:
     typing, np, npt = LazyModule("typing"), LazyModule("numpy"), LazyModule("numpy.typing")
     columns, owners = LazyModule("ringleader.keys"), LazyModule("ringleader.placement.owners")
 
-DIRECT: Direct[typing.NoReturn] = bases.DIRECT
+DIRECT: Direct[typing.NoReturn] = tables.DIRECT
 
 
 class Snapshot(kernels.snapshot.SnapshotBase):

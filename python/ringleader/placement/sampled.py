@@ -1,19 +1,11 @@
-"""The base classes of the locators that the kernels answer for.
-
-Looking up one key needs neither NumPy nor `typing`, so this module imports neither before its time.
-"""
+"""`SampledLocator`: the base class of the locators whose shares are measured with keys."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
-from ringleader import kernels, limits
+from ringleader import limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import SettingError
-from ringleader.placement import spread_checks
-from ringleader.placement.bases import Placer
-from ringleader.placement.located import Located
-from ringleader.placement.node import Node
+from ringleader.placement.base_locator import BaseLocator
 from ringleader.placement.values import checked_int
 
 TYPE_CHECKING = False  # `typing` is slow to import
@@ -28,42 +20,8 @@ else:
     statistics = LazyModule("ringleader.placement.stats")
     topology = LazyModule("ringleader.placement.topology")
 
-_Compiled = kernels.placer.PlacerBase
 
-
-class PlacerLocator(Located, kernels.placer.PlacerBase):
-    """A locator that publishes its tables in the kernel's cell. All our algorithms are such."""
-
-    def _publish(self, placer: Placer) -> None:  # type: ignore[override]
-        spread_checks.pass_on(self.table, placer)
-        _Compiled._publish(self, placer)
-
-    def _put_back(self, placer: Placer) -> None:
-        """Publish a table that is no change of the present one, but takes a change back."""
-        _Compiled._publish(self, placer)
-
-    if TYPE_CHECKING:
-
-        def get_nodes(
-            self,
-            key: columns.Key,
-            n: int | topology.Replicas,
-            *,
-            exclude: Iterable[str | Node] | None = None,
-            allow_fewer: bool = False,
-        ) -> list[str]:
-            """The names of the key's replicas, owner first (`PlacerBase`)."""
-
-    if not TYPE_CHECKING:  # `Located` comes first, but these are compiled
-        _int_key, _every_key = _Compiled._int_key, _Compiled._every_key
-        node = _node = _Compiled.node
-        __contains__ = _Compiled.__contains__
-        handoffs = kernels.placer.direct_handoffs(
-            Located.handoffs, __name__, "PlacerLocator.handoffs"
-        )
-
-
-class SampledLocator(PlacerLocator):
+class SampledLocator(BaseLocator):
     """A locator whose exact shares cannot be computed. They are measured with keys."""
 
     def stats(self, samples: int = 2**20) -> statistics.SampledStats:

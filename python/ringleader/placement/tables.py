@@ -1,10 +1,8 @@
-"""What locators build on: small base classes, the search for a name, and the direct path."""
+"""The immutable table that holds the state of a locator, and what other modules ask about it."""
 
 from __future__ import annotations
 
-from abc import abstractmethod
-from bisect import bisect_left
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 
 from ringleader import kernels
@@ -31,34 +29,7 @@ else:
 
 #: Answers for exact lists, tuples and arrays in compiled code. The decorated method does the rest.
 DIRECT: Direct[Iterable[str | Node]] = kernels.lookups.DirectPath(kernels)  # type: ignore[assignment]
-_NAME = attrgetter("name")
 _PLACE = attrgetter("dc", "zone")
-
-
-class IndexedNodes(Sequence["Node"]):
-    """The nodes of a table, if they are not a tuple that is sorted by name."""
-
-    #: Whether each name is the decimal text of its position. There may be billions of such nodes.
-    is_numbered = False
-    names: Sequence[str]
-
-    @abstractmethod
-    def position(self, name: str) -> int | None:
-        """The position of the node of this name, or None."""
-
-
-def position_of(nodes: Sequence[Node], name: str) -> tuple[int, bool]:
-    """Position of the node of this name (or where it would be inserted), and whether it exists."""
-    position = bisect_left(nodes, name, key=_NAME)
-    return position, position < len(nodes) and nodes[position].name == name
-
-
-def position_in(nodes: Sequence[Node], name: str) -> int | None:
-    """The position of the node of this name among the nodes of a table, or None."""
-    if type(nodes) is not tuple and isinstance(nodes, IndexedNodes):
-        return nodes.position(name)
-    position, found = position_of(nodes, name)
-    return position if found else None
 
 
 def needs_spread(table: Placer) -> bool:
@@ -69,10 +40,10 @@ def needs_spread(table: Placer) -> bool:
 
 
 class TableLocator:
-    """Marks a locator that keeps its state in a `table`, as all subclasses of `Located` do.
+    """What the modules that `BaseLocator` imports may ask of a locator, without importing it back.
 
-    Code that `Located` itself calls tests for this class. Testing for an attribute would also match
-    a user's locator whose `table` means something else.
+    They test for this class. Testing for an attribute would also match a user's locator whose
+    `table` means something else.
     """
 
     if TYPE_CHECKING:
