@@ -99,7 +99,7 @@ model: build
 
 kazoo: build
 	$(INSTALL) --group kazoo
-	$(VENV)/bin/python tests/kazoo_suite.py $(ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m cluster.kazoo_suite $(ARGS)
 
 ifeq ($(ALL_PEERS),)
 bench: $(TOOLS)

@@ -43,7 +43,7 @@ QUICK = {
     "3.14t": [*EVERYWHERE, "tests/platforms/test_threads.py"],
     "3.14t-asan": LOCATORS,
 }
-PORTABLE = ["tests/platforms", "tests/native", "tests/placement", "tests/test_keys.py"]
+PORTABLE = ["tests/platforms", "tests/native", "tests/placement", "tests/keys"]
 PORTABLE += ["tests/consensus", "tests/storage", "tests/locks", "tests/sim/test_transcripts.py"]
 NODES = ["tests/platforms/test_nodes.py"]
 #: QEMU is more than ten times as slow, so ARM runs the tests of what the processor can change: all

@@ -22,11 +22,11 @@ PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
 TIME_IS_OVER = "The time is over. The next `make soak` goes on with these."
 #: These files and folders begin first, so that no worker runs one of them alone at the end.
 LONGEST = (
-    "tests/test_other_environments.py",
+    "tests/repository/test_other_environments.py",
     "tests/kubernetes/",
     "tests/cluster/test_compose.py",
     "tests/frameworks/",
-    "tests/test_bench.py",
+    "tests/benchmarks/test_bench.py",
     "tests/cluster/test_upgrade.py",
     "tests/replicated/",
     "tests/sim/scenarios/",

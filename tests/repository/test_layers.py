@@ -19,7 +19,7 @@ import pytest
 
 pytestmark = pytest.mark.ci  # it parses all sources
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 PACKAGE = ROOT / "python" / "ringleader"
 
 #: The folders of the runtime. Each may import those before it.

@@ -1,6 +1,6 @@
 """The generated reference lists and describes every public name, command, option and metric.
 
-tests/test_docs.py checks that its pages are up to date, and that their links resolve.
+tests/repository/test_docs.py checks that its pages are up to date, and that their links resolve.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from generators.signatures import signature
 from ringleader import placement
 from ringleader.cli.app import app
 
-TESTS = Path(__file__).parent
+TESTS = Path(__file__).parents[1]
 REFERENCE = TESTS.parent / "docs" / "reference"
 #: These modules import large packages that the tests do not require.
 OPTIONAL = ("ringleader.dask", "ringleader.numba", "ringleader.spark")

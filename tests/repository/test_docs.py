@@ -22,7 +22,7 @@ from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.raft import core as raft
 from ringleader.consensus.raft.config import Config
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 
 

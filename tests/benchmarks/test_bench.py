@@ -21,7 +21,7 @@ from ringleader import kernels
 pytest.importorskip("pytest_benchmark")
 pytest.importorskip("pyarrow")
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 FOLDERS = {
     path.stem.removeprefix("bench_"): path.parent.name
     for path in sorted((ROOT / "bench").glob("*/bench_*.py"))

@@ -20,7 +20,7 @@ from ringleader import kernels
 
 pytest.importorskip("pytest_benchmark")
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 Load = Callable[[str], Any]
 compiled = pytest.mark.skipif(kernels.PURE, reason="the suites measure the compiled kernels")
 

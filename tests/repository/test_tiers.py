@@ -11,7 +11,7 @@ from support.history import git
 from support.soak import LONGEST
 from support.tiers import CI, REAL, SEARCH, SOAK, UNKNOWN
 
-TESTS = Path(__file__).parent
+TESTS = Path(__file__).parents[1]
 
 
 def test_each_id_in_a_mark_names_a_case(pytestconfig):
@@ -141,6 +141,7 @@ def test_paxos_twins_of_real_processes_wait_for_a_search_unless_they_are_named(p
 @pytest.mark.ci
 def test_the_soak_begins_with_its_longest_files(project):
     (project.folder / LONGEST[0]).parent.mkdir(parents=True)
+    (project.folder / LONGEST[0]).parent.mkdir(parents=True, exist_ok=True)
     (project.folder / LONGEST[0]).write_text(SOURCE.replace("test_old", "test_long"), "utf-8")
     ran = project.run(*PIECE)
     assert ran.index("long") < ran.index("old")

@@ -11,7 +11,7 @@ from ringleader import kernels
 
 pytestmark = pytest.mark.soak
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 
 
 def check(*command: str) -> None:

@@ -22,7 +22,7 @@ from ringleader.live._fleet import Members, decode, encode
 from ringleader.live._planner import UNPROVEN_MAX, Planner, Progress
 
 SAMPLE, WITH_TRIALS, WITH_SLOW_LOADS = (
-    (Path(__file__).parent / f"vectors/assignment-{name}.json").read_bytes().strip()
+    (Path(__file__).parents[1] / f"vectors/assignment-{name}.json").read_bytes().strip()
     for name in ("1", "1-trials", "1-slow-loads")
 )
 TIMEOUT_S, TICK_S, THREADS = 10, 0.5, 16

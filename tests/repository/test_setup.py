@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from support.ports import free_ports
 from support.scale import SOAK
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.ci("test-CC=no-compiler-apt-get install gcc")

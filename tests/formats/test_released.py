@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 RELEASED: dict[str, Any] = json.loads(
-    (Path(__file__).parent / "vectors" / "released.json").read_text("utf-8")
+    (Path(__file__).parents[1] / "vectors" / "released.json").read_text("utf-8")
 )
 
 

@@ -33,7 +33,7 @@ Bench = Callable[[str], Any]
 @pytest.fixture
 def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
     """Imports a module of bench/cluster."""
-    monkeypatch.syspath_prepend(str(Path(__file__).resolve().parent.parent))
+    monkeypatch.syspath_prepend(str(Path(__file__).resolve().parents[2]))
     return lambda name: importlib.import_module(f"bench.cluster.{name}")
 
 

@@ -14,7 +14,7 @@ import pytest
 import ringleader
 from ringleader import Node, kernels
 
-MAPPED = Path(__file__).parent / "vectors" / "mapped-1.bin"
+MAPPED = Path(__file__).parents[1] / "vectors" / "mapped-1.bin"
 #: Code that must run on the compiled kernels without loading NumPy.
 WITHOUT_NUMPY = [
     "import ringleader.placement, ringleader.errors, ringleader.limits",

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 HERE = {"python": "3.11"}
 #: This makes the leader add up some numbers for each entry of its log.
 SLOWER = """

@@ -354,7 +354,7 @@ def test_the_error_at_the_lowest_position_wins() -> None:
 
 
 def test_limits_agree_with_the_kernels() -> None:
-    header = Path(__file__).parents[1] / "csrc" / "keys.h"
+    header = Path(__file__).parents[2] / "csrc" / "keys.h"
     found = re.search(r"#define RL_BLOCK_KEYS (\d+)", header.read_text("utf-8"))
     assert found is not None
     assert int(found[1]) == limits.BLOCK_KEYS

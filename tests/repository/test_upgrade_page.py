@@ -13,7 +13,7 @@ import pytest
 from cluster.machines import install
 from support.wheels import write_wheel
 
-DOCS = Path(__file__).parents[1] / "docs"
+DOCS = Path(__file__).parents[2] / "docs"
 STAND_INS = {
     # A copy of pip in each environment would take most of the test's time.
     "python3.15": f"""

@@ -17,7 +17,7 @@ from ringleader.placement import ring
 from ringleader.sim import cluster, runner, world
 from ringleader.storage import wal
 
-TESTS = Path(__file__).parent
+TESTS = Path(__file__).parents[1]
 
 
 def test_every_text_occurs_exactly_once() -> None:

@@ -12,7 +12,7 @@ import pytest
 
 pytestmark = pytest.mark.ci
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 CLEAN = {name: value for name, value in os.environ.items() if not name.startswith("RINGLEADER_")}
 PROGRAM = """
 from ringleader import HashRing, kernels

@@ -28,7 +28,7 @@ def test_the_hook_names_what_the_kernels_import() -> None:
     )
     hook = ast.parse(Path(*hooks.load()(), "hook-ringleader.py").read_text("utf-8"))
     named = {node.value for node in ast.walk(hook) if isinstance(node, ast.Constant)}
-    sources = "".join(it.read_text("utf-8") for it in Path(__file__).parents[1].glob("pyx/*.pyx"))
+    sources = "".join(it.read_text("utf-8") for it in Path(__file__).parents[2].glob("pyx/*.pyx"))
     found = re.findall(
         r"^ *(?:from ([\w.]+) import |import ([\w.]+)(?: as \w+)?(?:  #.*)?$)", sources, re.M
     )
