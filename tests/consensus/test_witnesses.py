@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 import pytest
 from support.raft_group import Group, raft
+from support.transcript import Scene
 
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.raft import Config, Raft
-from ringleader.sim.transcript import Scene
 
 CONFIG = Config()
 

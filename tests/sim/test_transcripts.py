@@ -1,4 +1,4 @@
-"""Scenarios as text: tests/transcripts/*.txt, in the language of `ringleader.sim.transcript`.
+"""Scenarios as text: tests/transcripts/*.txt, in the language of `support.transcript`.
 
 RINGLEADER_REWRITE=1 writes what the commands print now into the files; read the difference.
 """
@@ -9,9 +9,9 @@ import os
 from pathlib import Path
 
 import pytest
+from support.transcript import replay
 
 from ringleader.errors import SettingError
-from ringleader.sim.transcript import replay
 
 FILES = sorted((Path(__file__).resolve().parent.parent / "transcripts").glob("*.txt"))
 

@@ -14,7 +14,6 @@
     checker, raft_*, paxos_*    check those invariants
     trace                   formats the last events before a violation
     linearizability         what must hold of the clients' history
-    transcript              small scenarios as text
     user                    your own state machine instead of the key-value one
     hash_seeds              compares processes that have different hash seeds
     replay, pickling        what those processes do with your state machine, and how they get it
