@@ -1,8 +1,8 @@
 """Mutants are known bugs that tests inject one by one, to prove that a simulator catches them.
 
-Any file under tests/ may have a table called `MUTANTS`. tests/repository/test_injected_bugs.py finds
-them all,
-and checks that their texts still occur in the source. A file that also has a `TABLE` is a program:
+Any file under tests/ may have a table called `MUTANTS`. tests/repository/test_injected_bugs.py
+finds them all, and checks that their texts still occur in the source. A file that also has a
+`TABLE` is a program:
 
     PYTHONPATH=tests python FILE [NAME ...]             run each mutant with its recorded seed
     PYTHONPATH=tests python FILE --search [NAME ...]    replace each seed that misses its mutant

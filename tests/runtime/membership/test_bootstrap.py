@@ -16,7 +16,7 @@ from runtime.membership.agents import disk_of
 from ringleader.errors import IdentityError
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime import founding
-from ringleader.runtime.admission import Admission
+from ringleader.runtime.admission import VoterAdmission
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
@@ -128,10 +128,10 @@ def test_there_is_one_cell() -> None:
     assert map.groups[CELL_GROUP].nodes == map.head.cell_initial_members == ("n2",)
 
 
-def admission_of(config: ClusterConfig, directory: Path) -> Admission:
+def admission_of(config: ClusterConfig, directory: Path) -> VoterAdmission:
     services = ServiceSet([StoreService(), LockService()])
     options = {"refetch": False, "is_new": False, "host": SYSTEM}
-    return Admission(config, "n1", directory, Mock(), services, **options)
+    return VoterAdmission(config, "n1", directory, Mock(), services, **options)
 
 
 def test_a_cell_that_began_without_the_map_is_added_where_it_runs(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
-from ringleader.runtime.admission import Admission
+from ringleader.runtime.admission import VoterAdmission
 from ringleader.runtime.counter_exchange import CounterExchange
 from ringleader.runtime.datadir.disks import MEMBER, Disks
 from ringleader.runtime.groups.replica import Replica
@@ -380,7 +380,7 @@ MUTANTS = {
         "13 15", Router.use_map, "update(shard_of_database or {})",
         "update({n: min(shard_of_database.values()) for n in shard_of_database})", DATABASES),
     "new-directory-votes-without-asking": Mutant(
-        "5", Admission._may_be_admitted, "is_new and not self._vote_blockers()", "is_new", "none",
+        "5", VoterAdmission._may_be_admitted, "is_new and not self._vote_blockers()", "is_new", "none",
         Unmounted),
     "unreached-peers-confirm-a-new-disk": Mutant(
         "5", Disks.vote_blockers, "away.append(name)", "members.add(name)", "none", Unmounted),
