@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from cluster.processes import ROOT
 
-#: Release 0.12.0. Its nodes, members and workers run beside those of today.
-LAST = "57033d4d"
+#: Release 0.13.0. Its nodes, members and workers run beside those of today.
+LAST = "d71c3954"
 
 
 def unpack(archive: bytes, folder: Path) -> None:

@@ -14,7 +14,7 @@ from cluster.processes import Cluster, wait_until
 from cluster.releases import LAST, release
 from support.scale import SEED, scaled
 
-from ringleader.runtime.datadir.level import OLDEST
+from ringleader.runtime.datadir.level import NEWEST
 
 pytestmark = pytest.mark.soak
 
@@ -89,6 +89,6 @@ def test_a_mixed_cluster_joins_moves_splits_and_refetches(tmp_path: Path, consen
                 load.wait_for_progress()
         load.verify()
         status = cluster.healthy("eu-1")
-        assert status["level"] == OLDEST
+        assert status["level"] == NEWEST
         assert node_status(cluster, "eu-4")["shards"]
         assert len(cluster.call("eu-2", "CLUSTER", "SLOTS")) == 4

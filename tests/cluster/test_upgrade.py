@@ -11,7 +11,9 @@ from cluster.processes import Cluster, wait_until
 from cluster.releases import LAST, release
 
 from ringleader.cli.app import app
-from ringleader.runtime.datadir.level import NEWEST, OLDEST
+from ringleader.runtime.datadir.level import NEWEST
+from ringleader.runtime.membership.map.effective import stored_map
+from ringleader.services.store.redis.policy import redelivering
 
 pytestmark = pytest.mark.soak
 
@@ -35,7 +37,7 @@ def test_a_cluster_upgrades_and_rolls_back_under_load(tmp_path: Path, consensus:
         for node in cluster.nodes.values():
             node.release = last
         cluster.start()
-        wait_until(lambda: levels(cluster) == {OLDEST}, "its level is in force")
+        wait_until(lambda: levels(cluster) == {NEWEST}, "its level is in force")
 
         def run(name: str, code: Path | None) -> None:
             assert cluster.stop(name) == {name: 0}
@@ -48,15 +50,36 @@ def test_a_cluster_upgrades_and_rolls_back_under_load(tmp_path: Path, consensus:
             for name in cluster.nodes:
                 run(name, None)
             run("eu-1", last)
-            assert upgrade(cluster, "--finish")[0]
             run("eu-1", None)
-            off = "set", "--db", "1", "redeliver", "off"
-            assert "upgrade --finish" in str(cluster.admin("eu-2", *off, codes=(2,)))
-            code, said = upgrade(cluster, "--finish")
-            assert code == 0, said
-            wait_until(lambda: levels(cluster) == {NEWEST}, "the new level is in force")
-            cluster.admin("eu-2", *off)
         load.verify()
+
+
+@pytest.mark.ci
+def test_a_stopped_cluster_of_level_10_can_refuse_redelivery_in_time(
+    tmp_path: Path,
+) -> None:
+    with Cluster(tmp_path / "c", settings={"shards": 1}) as cluster:
+        level_10 = release("57033d4d", tmp_path / "old")
+        for node in cluster.nodes.values():
+            node.release = level_10
+        cluster.start()
+        wait_until(lambda: levels(cluster) == {10}, "its level is in force")
+        cluster.call("eu-1", "RPUSH", "tokens", "a")
+        cluster.stop()
+        for node in cluster.nodes.values():
+            node.release = None
+        cluster.start()
+
+        def current():
+            return stored_map(cluster.nodes["eu-2"].directory)
+
+        assert cluster.call("eu-2", "LRANGE", "tokens", 0, -1) == [b"a"]
+        cluster.admin("eu-2", "set", "redeliver", "off")
+        assert (levels(cluster), redelivering(current())) == ({10}, set())
+        code, said = upgrade(cluster, "--finish")
+        assert code == 0, said
+        wait_until(lambda: current().head.level == NEWEST, "the map has the new level")
+        assert 0 not in redelivering(current())
 
 
 @pytest.mark.ci

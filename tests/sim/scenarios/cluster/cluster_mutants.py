@@ -380,8 +380,8 @@ MUTANTS = {
         "13 15", Router.use_map, "update(shard_of_database or {})",
         "update({n: min(shard_of_database.values()) for n in shard_of_database})", DATABASES),
     "new-directory-votes-without-asking": Mutant(
-        "5", VoterAdmission._may_be_admitted, "is_new and not self._vote_blockers()", "is_new", "none",
-        Unmounted),
+        "5", VoterAdmission._may_be_admitted, "is_new and not self._vote_blockers()", "is_new",
+        "none", Unmounted),
     "unreached-peers-confirm-a-new-disk": Mutant(
         "5", Disks.vote_blockers, "away.append(name)", "members.add(name)", "none", Unmounted),
     "a-majority-of-empty-volumes-bootstraps": Mutant(
