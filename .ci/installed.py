@@ -3,8 +3,6 @@
 Usage: python installed.py library|guide|commands|pure=1|pure=cores
 """
 
-from __future__ import annotations
-
 import doctest
 import os
 import signal

@@ -4,8 +4,6 @@ Ruff's rule for this (PLW1514) checks `open`, but misses subprocesses, and `read
 `write_text` of paths whose type it cannot infer.
 """
 
-from __future__ import annotations
-
 import ast
 import sys
 from collections.abc import Iterator

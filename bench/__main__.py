@@ -8,8 +8,6 @@
 Options that begin with --benchmark- go to pytest-benchmark. See bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

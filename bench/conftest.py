@@ -4,8 +4,6 @@ pytest-benchmark times one function at a time, but ratios need contestants that 
 suites measure by themselves, and each round's time for one operation goes into its statistics.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 from dataclasses import replace

@@ -8,8 +8,6 @@ this process, 1,024 partitions and one node, in the median of five changes. They
 sessions spend on pings meanwhile. Needs Linux and root.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import signal

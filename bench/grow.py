@@ -7,8 +7,6 @@ from when its request was due.  Clients follow redirects; etcd's talk to its lea
 when the new servers have their share.  Turns count from the first move to the end.  Needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -9,8 +9,6 @@ Python function that does nothing: the goal is to take at most 1.2 times as long
 bench/lookups/bench_engines.py measures Polars and DuckDB.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -7,8 +7,6 @@ ratio is the median of the ratios within each round. Only the server's process i
 of BullMQ need `.ci/frameworks --install`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

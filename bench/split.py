@@ -7,8 +7,6 @@ Another overwrites `--rate` keys a second.  The pause is the longest wait for on
 the most CPU time of an event loop during one PING, as in `bench.stalls`.  Needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

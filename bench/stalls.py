@@ -7,8 +7,6 @@ CPU time that a node's event loop used during one wait.  That leaves out waiting
 spans up to two turns.  Needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

@@ -5,8 +5,6 @@
 Each figure is the median over new processes, which take turns.  CPU is user plus system time.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

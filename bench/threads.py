@@ -8,8 +8,6 @@ two threads take turns. It needs two idle cores. The last column is what this ma
 speedup of two threads that each have a ring of their own, which nobody changes.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import threading

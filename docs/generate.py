@@ -5,8 +5,6 @@ other pages, the text between `<!-- NAME: begin -->` and `<!-- NAME: end -->` is
 fails when any of it is out of date.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Callable
 from pathlib import Path

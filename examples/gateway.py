@@ -52,7 +52,7 @@ class Gateway:
                     return await reader.readexactly(1) == b"+"
                 finally:
                     writer.close()
-        except (OSError, EOFError):  # later batches avoid the server for a while
+        except OSError, EOFError:  # later batches avoid the server for a while
             self.down |= {node.name}
             asyncio.get_running_loop().call_later(RETRY_S, self.retry, node.name)
             return False

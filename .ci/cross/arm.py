@@ -1,7 +1,5 @@
 """The checks of ARM's machine code: how it rounds, and which and how many instructions it runs."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -5,8 +5,6 @@ Most of the generated C is not, so that it compiles sooner. An object is kept fo
 as its command, its source and our headers in it stay the same.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

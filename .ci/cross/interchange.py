@@ -3,8 +3,6 @@
 Usage: interchange.py write FOLDER, or interchange.py read FOLDER...
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import sysconfig

@@ -5,8 +5,6 @@ each platform has written must open, and that platform's tests must pass. macOS'
 compiled and linked: its tests run on this Linux, with Linux's own calls taken away.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

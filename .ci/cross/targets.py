@@ -4,8 +4,6 @@ Programs come from Debian, Pythons from conda-forge or Debian's sources, and lib
 Apart from Debian's programs, everything is kept in build/platforms/NAME.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re

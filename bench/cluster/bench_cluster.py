@@ -4,8 +4,6 @@ Each has three members on this one machine, whose CPUs and disk all of them shar
 and while idle, ours is the cluster of `ringleader init`, and all have TLS and a user.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from operator import methodcaller

@@ -5,8 +5,6 @@ round trip to the nearest majority. Where that is zero, the *reference* is the s
 cluster with one datacenter, at a node with the same role. One client sends one command at a time.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress

@@ -5,8 +5,6 @@ bench/cluster/load.c. For both, ours is the cluster of `ringleader init`, and al
 user.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import multiprocessing

@@ -1,7 +1,5 @@
 """What the settings of production cost: a limited user, TLS, and the scripts of a queue."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -4,8 +4,6 @@ All commands use database 1, at the node that leads it. Redis runs alone with a 
 and only shows the scale. `python -m bench compare` measures SET against an earlier commit.
 """
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

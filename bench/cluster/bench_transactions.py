@@ -6,8 +6,6 @@ leads one shard. Across datacenters, the clients' node leads all shards, and the
 own messages, as with `ringleader up --wan`.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

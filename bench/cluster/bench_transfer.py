@@ -5,8 +5,6 @@ The import is timed as a whole process, which reads a running Redis and verifies
 The CPU time is that of the client, the nodes and Redis.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

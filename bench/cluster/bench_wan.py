@@ -5,8 +5,6 @@ between them (tests/cluster/wan.py): a round trip between any two takes the time
 The client is in the leader's datacenter; when that one is cut off, in another.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import combinations

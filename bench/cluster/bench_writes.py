@@ -1,7 +1,5 @@
 """What shards and snapshots add to the cost of a write."""
 
-from __future__ import annotations
-
 from statistics import quantiles
 
 import pytest

@@ -1,7 +1,5 @@
 """The fixtures of the suites that start servers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

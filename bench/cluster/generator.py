@@ -1,7 +1,5 @@
 """Runs bench/cluster/load.c, the load generator that drives all stores and checks each reply."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

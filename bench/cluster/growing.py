@@ -3,8 +3,6 @@
 Each is filled so that the new servers get the same bytes of keys and values.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable, Sequence

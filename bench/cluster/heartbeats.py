@@ -4,8 +4,6 @@ Each runs a node's event loop, and sends one byte to each of the others at a nod
 interval. So it wakes as often as a node that leads a shard must, and does none of its work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Starts the stores that a case needs, and stops the others, which would take CPU time from it."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from dataclasses import dataclass, field

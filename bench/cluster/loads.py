@@ -5,8 +5,6 @@ another one each time. A result has the medians over the rounds, and those of th
 round. A turn begins when all services have become idle.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial

@@ -8,8 +8,6 @@ seconds, and prints the times at which each thread began and finished them. A pr
 of each lock at once. The process ends when its input does.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """What Linux says about the processes and disks of a measurement."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import subprocess

@@ -5,8 +5,6 @@ each interval of a node's session heartbeats. So it reads and writes as often as
 does none of its work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import socket

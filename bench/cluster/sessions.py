@@ -1,7 +1,5 @@
 """Many sessions of ZooKeeper's protocol that do nothing but ping."""
 
-from __future__ import annotations
-
 import resource
 import socket
 import time

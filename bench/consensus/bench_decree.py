@@ -9,8 +9,6 @@ its classes are driven as its README says, by a messenger that queues bound meth
 for Python 2; what it takes to run it is in bench/consensus/essential.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

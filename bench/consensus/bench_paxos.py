@@ -9,8 +9,6 @@ up what it applies.
     ..., Driver             as a node runs them: stored once more, outcomes reported
 """
 
-from __future__ import annotations
-
 import pytest
 
 from bench.consensus.bench_raft import ours

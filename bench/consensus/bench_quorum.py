@@ -1,7 +1,5 @@
 """Quorums of many groups and of one, and the timers of many groups."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

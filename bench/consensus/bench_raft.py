@@ -19,8 +19,6 @@ The state machine that reads columns computes its checksum in C, as the one arou
 state machine in Python pays more for each call, as the row with bytes objects shows.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from collections.abc import Callable, Iterator

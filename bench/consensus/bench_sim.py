@@ -5,8 +5,6 @@ its digest.  Faults slow it down (fewer messages for the same virtual time) and 
 each: restarts, snapshots, elections.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from bench.support.cases import scaled

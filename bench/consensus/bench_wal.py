@@ -13,8 +13,6 @@ The disk is shared with whatever else runs there, and its flushes differ by a fa
 second to the next: the ratios are what holds.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import sqlite3

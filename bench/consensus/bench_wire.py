@@ -6,8 +6,6 @@ protocol buffers, which have no checksum. libraft encodes messages only inside i
 and exports no codec, so its row only copies the entries for each follower.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """essential-paxos 2.0, which was written for Python 2, repaired as it is loaded."""
 
-from __future__ import annotations
-
 import importlib
 from pathlib import Path
 from types import ModuleType

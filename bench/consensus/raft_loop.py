@@ -4,8 +4,6 @@ It answers a line "nodes batch count" on standard input by a line "nanoseconds e
 RINGLEADER_PURE=1 can be measured beside the rest.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -5,8 +5,6 @@ entries checksum" (bench/consensus/peer_*).  What cannot be built here is `Absen
 help.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -7,8 +7,6 @@
 The exit status is 1 if a count has changed, and 2 if it cannot be taken. See bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import json

@@ -1,7 +1,5 @@
 """Runs the cases under callgrind, which simulates a fixed processor and counts its events."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

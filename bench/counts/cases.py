@@ -4,8 +4,6 @@ A case prepares its load, and returns a function that runs it, checks its answer
 number of operations.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -4,8 +4,6 @@ Only the nodes' own work is counted. The simulator stands in for the kernel and 
 its functions are not counted, and neither are the clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

@@ -7,8 +7,6 @@ docs/performance.md has the method and the results. The exit status is 1 if a cl
 does not work again, or loses an acknowledged write. It needs Linux and root.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

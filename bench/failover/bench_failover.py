@@ -3,8 +3,6 @@
 Each case is one trial of trial.py. docs/performance.md has the method.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -7,8 +7,6 @@ other clients increment their token, which shows a repeat. Each error that reach
 line in `errors`.
 """
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Reads the clients' settings from the manual, so that the page is their only source."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

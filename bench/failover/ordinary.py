@@ -11,8 +11,6 @@ Three nodes run on this machine, and all clients use the first. Beside the task 
 The exit status is 1 if a promise is broken. It needs Linux, and `.ci/frameworks --install`.
 """
 
-from __future__ import annotations
-
 import argparse
 import socket
 import struct

@@ -10,8 +10,6 @@ The workers of Celery and Sidekiq note their steps in the file `steps`. The step
 element that was popped, and each push makes another element. So only the store can repeat an ID.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import re

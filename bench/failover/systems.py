@@ -3,8 +3,6 @@
 Both offer their sentinels at the manual's addresses, so the clients' files are the same for both.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import ssl

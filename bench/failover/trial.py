@@ -1,7 +1,5 @@
 """One trial: all clients write side by side to one system, and one fault strikes their node."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 import time

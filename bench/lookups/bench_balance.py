@@ -1,7 +1,5 @@
 """Balanced rings: how long choosing points takes, and how even they come out."""
 
-from __future__ import annotations
-
 import random
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Bounded loads: whole columns, and one place taken and given back at a time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

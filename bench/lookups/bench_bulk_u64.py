@@ -1,7 +1,5 @@
 """Columns of 64-bit integers: `ring.lookup(array, out)`."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Building a ring, and changing one by a node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

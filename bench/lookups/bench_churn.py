@@ -5,8 +5,6 @@ A lookup *fails* when it raises, and is *wrong* when it names a node that owns t
 before the change nor after it.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Iterator

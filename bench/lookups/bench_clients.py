@@ -4,8 +4,6 @@
 sockets. The partitioners run without a broker.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from functools import partial

@@ -1,7 +1,5 @@
 """Lookups in a snapshot: one key at a time from compiled code, and from threads without a GIL."""
 
-from __future__ import annotations
-
 import importlib.machinery
 import importlib.util
 import os

@@ -1,7 +1,5 @@
 """How the time of a lookup grows with the points of the ring: the plot of bench/RESULTS.md."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.lookups import columns

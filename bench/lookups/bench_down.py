@@ -3,8 +3,6 @@
 All contestants have served enough keys for their tables. The policy is that of the guide.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

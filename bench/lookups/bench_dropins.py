@@ -1,7 +1,5 @@
 """The drop-ins for uhashring, hashring and tooz, beside the libraries that they replace."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable
 from dataclasses import replace

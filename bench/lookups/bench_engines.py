@@ -5,8 +5,6 @@ CPU time of all threads, because the engines use all cores. bench/owners.py meas
 that are too large for this suite.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from time import process_time
 from typing import Any

@@ -4,8 +4,6 @@ No peer here takes a whole column. Each format is therefore compared twice: call
 our one call beside the peer's many, which the peer's name then says.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import cache

@@ -1,7 +1,5 @@
 """Ten times the nodes: the time per node stays the same if the time grows as the work does."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

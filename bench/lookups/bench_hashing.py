@@ -1,7 +1,5 @@
 """Our hash functions beside xxhash, mmh3, zlib, binascii and hashlib: the digests are the same."""
 
-from __future__ import annotations
-
 import binascii
 import hashlib
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ The package is imported through a link outside the checkout, as if it were insta
 checkout, `import ringleader` also looks for sources that are newer than the build.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

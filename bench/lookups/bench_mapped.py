@@ -1,7 +1,5 @@
 """What it costs a process to get a large ring that another process has saved."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """What moves between two rings: exact ranges, the plan, and the lookups during a move."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -3,8 +3,6 @@
 The peer is OpenStack Swift's own ring builder, on the same devices.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -5,8 +5,6 @@ loop in numba, and the other columns have only a baseline.
 Single keys are compared with pymemcache's rendezvous hashing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Replica policies across datacenters: bulk, one key at a time, and the table made beforehand."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Container
 from typing import Any

@@ -1,7 +1,5 @@
 """The first distinct nodes of a key: one key at a time, for a whole column, and in batches."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

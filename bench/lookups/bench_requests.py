@@ -3,8 +3,6 @@
 The batch methods stand beside the loop that a program would write in their place.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Each stands beside the plain lookup of the same keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

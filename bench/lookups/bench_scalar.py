@@ -1,7 +1,5 @@
 """One key at a time: `ring[key]` in a Python loop, whose own cost is part of every time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 The texts have 8 to 40 bytes, and those of `S16` have 16.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -3,8 +3,6 @@
 The baseline is a loop in C that hashes each key and reads one word of a table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import repeat
 from typing import Any

@@ -1,7 +1,5 @@
 """Peers that answer whole columns of keys, on our tokens and owners, with a hash of their own."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Import this module only if numba is installed.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numba

@@ -1,7 +1,5 @@
 """Laps that look keys up one at a time, in the same Python loop for every contestant."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The hash rings of other libraries, each in the fastest form that its documentation shows."""
 
-from __future__ import annotations
-
 import hashlib
 from abc import ABC, abstractmethod
 from bisect import bisect_left

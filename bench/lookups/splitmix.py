@@ -1,7 +1,5 @@
 """SplitMix64 in NumPy: the hash of integers for the peers that have none of their own."""
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

@@ -3,8 +3,6 @@
 numba chooses its instructions once for a process, so these peers run in a second one.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 `cache_member.py` runs in a process of its own.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, NamedTuple

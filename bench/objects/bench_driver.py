@@ -1,7 +1,5 @@
 """A service on `AsyncDriver` beside PySyncObj: a counter in three processes."""
 
-from __future__ import annotations
-
 from bench.objects.bench_objects import (
     ROUNDS,
     TURN_SECONDS,

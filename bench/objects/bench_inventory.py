@@ -7,8 +7,6 @@ A batch calls an atomic command for each payment, and skips those that are not c
 runs it in `cache_member.py`, and the figure is its CPU time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -5,8 +5,6 @@ Election timeouts are random, so further rounds only kill a leader. Only one gro
 because an idle group with ticks of 1 ms would slow down the others.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable
@@ -168,7 +166,7 @@ def measure(
                 try:
                     found = take_turn(library, round_number)
                     break
-                except (RuntimeError, AssertionError):
+                except RuntimeError, AssertionError:
                     if not tries_left:
                         raise
             for key, value in found.items():

@@ -4,8 +4,6 @@ The members run in this process. *Work* is the time that the leader spends on a 
 the method uses, running it, and encoding its changes. The commit would hide that, and is left out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

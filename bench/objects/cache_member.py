@@ -4,8 +4,6 @@ Each line of the input has the name of a method of `Measures` and its arguments,
 its result: milliseconds of CPU time, or MiB.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

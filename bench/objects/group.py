@@ -1,7 +1,5 @@
 """Starts three processes of `bench.objects.member` on loopback, and asks them."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -3,8 +3,6 @@
 Each call reserves an article for a new order, and returns the total of all reservations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import count

@@ -6,8 +6,6 @@ It reads lines of JSON, `[method, arguments...]`, and answers each with one line
 is `start`. It ends when its input does. The results of all calls are checked, outside the time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import json

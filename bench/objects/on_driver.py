@@ -3,8 +3,6 @@
 Its transport is that of examples/durable_counter.py: TCP without TLS, and a length for each frame.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Coroutine, Sequence

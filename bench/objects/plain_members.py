@@ -4,8 +4,6 @@ Each line of the input is `[method, count, calls]`. The answer is the CPU second
 one call, on an object with `count` records.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

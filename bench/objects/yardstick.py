@@ -4,8 +4,6 @@ There is no consensus, TLS, event loop or thread. The file is written as the log
 were allocated before, and past the page cache if the file system allows that.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

@@ -5,8 +5,6 @@
 README.md beside this file has the method and the results.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

@@ -1,7 +1,5 @@
 """Runs clients.c, whose requests time out and are tried again as an application's are."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """Turns the attempts of a run into the figures of its row."""
 
-from __future__ import annotations
-
 import statistics
 import sys
 from collections.abc import Callable

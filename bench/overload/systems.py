@@ -1,7 +1,5 @@
 """Starts each system, and describes the request of each load for it."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -4,8 +4,6 @@ The run is all that was measured at the commit of the newest results, unless fil
 Nothing is written if that commit had changes. `make page` measures, and then runs this.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

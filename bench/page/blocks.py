@@ -1,7 +1,5 @@
 """The generated blocks of the full tables, in Markdown."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from bench.page import cells

@@ -1,7 +1,5 @@
 """The words for one figure, one ratio or one contestant."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from math import inf

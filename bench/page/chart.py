@@ -1,7 +1,5 @@
 """The README's chart: the hot paths beside their best peers and beside well-known libraries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from bench.page import cells

@@ -1,7 +1,5 @@
 """The results of all suites in one form, and the rule that decides the outcome of a comparison."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import product

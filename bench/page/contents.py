@@ -4,8 +4,6 @@ To add a row, add the name of its case here; `python -m bench --list` prints the
 section, also give bench/RESULTS.md a heading and the two markers of the section's name.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 #: The files that are written from a run.

@@ -1,7 +1,5 @@
 """What faults did to real clients and to jobs: the tables, and the outcome of each comparison."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import inf
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds and replaces the generated blocks of a Markdown text, and leaves its prose alone."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """The generated blocks of the hot paths. They name their commit, so they can be written alone."""
 
-from __future__ import annotations
-
 from bench.page import blocks, cells
 from bench.page.comparisons import Comparison
 from bench.page.contents import (

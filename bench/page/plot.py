@@ -1,7 +1,5 @@
 """The plot of the time of a lookup against the points of the ring."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The one run that a page is written from: all that it shows, of one commit on one machine."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -3,8 +3,6 @@
 python -m bench --only SUITE && python -m bench.page.separate SUITE
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from typing import Any

@@ -1,7 +1,5 @@
 """The generated blocks of the performance page and of the README."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from statistics import median

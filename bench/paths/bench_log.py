@@ -5,8 +5,6 @@ refer to the commands, whereas `Log` copies them into the form in which they are
 NumPy's columns have their room in advance, and cannot be compacted or protect a view.
 """
 
-from __future__ import annotations
-
 import itertools
 import mmap
 import operator

@@ -1,7 +1,5 @@
 """The ring's lookup. The suites in bench/lookups have its other sizes, keys and instructions."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

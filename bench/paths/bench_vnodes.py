@@ -5,8 +5,6 @@ faster one also gives up 16 bits of each token. The baseline only sorts as many 
 contestants take part only with 1,000 nodes.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 The reference is private. So it is absent from the older versions that `bench compare` runs.
 """
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

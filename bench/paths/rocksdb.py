@@ -4,8 +4,6 @@ ctypes releases the GIL during a write, so threads share their syncs. With the b
 more threads gave no higher rate.
 """
 
-from __future__ import annotations
-
 import ctypes
 import ctypes.util
 from ctypes import POINTER, byref, c_char_p, c_size_t, c_ubyte, c_uint64, c_void_p

@@ -6,8 +6,6 @@
 bench/queues/README.md has the method. It needs Linux, root and redis-server.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

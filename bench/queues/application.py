@@ -1,7 +1,5 @@
 """The producers and workers of one framework, and the files in which they record their jobs."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -3,8 +3,6 @@
 Each case is one run of failover.py. README.md has the method.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

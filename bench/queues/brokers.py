@@ -1,7 +1,5 @@
 """The two brokers. Each is led from the datacenter us, and outlives it in eu."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import threading

@@ -4,8 +4,6 @@ The workers and one producer of each framework are in a datacenter that survives
 is in the datacenter that fails, as a web server would be, and dies with it.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, closing

@@ -21,8 +21,6 @@ The loads are pipelines of SETs with such records, and SUNIONSTORE of two sets o
 both as fast as one client can. The disk's figure is that of the SETs.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -1,7 +1,5 @@
 """The two stores of the benchmark of size. Member 0 leads, and both sync each write."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Other commits of the package, each compiled once and kept in build/bench/commits/."""
 
-from __future__ import annotations
-
 import io
 import os
 import shutil

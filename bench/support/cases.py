@@ -3,8 +3,6 @@
 `python -m bench` passes its choices to the suites in the variables `RINGLEADER_BENCH_*`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """The machine and the versions that a run was measured with; names no host and no user."""
 
-from __future__ import annotations
-
 import os
 import platform
 import subprocess

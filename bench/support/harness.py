@@ -17,8 +17,6 @@ Every contestant's answers are summed up before the first turn and after the las
 agree: what is measured is work that was really done.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import zlib

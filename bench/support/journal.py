@@ -3,8 +3,6 @@
 The journal has one line of JSON for each case, so that a process that dies leaves what it had.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

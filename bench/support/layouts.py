@@ -5,8 +5,6 @@ AMD's processors. A program allocates alike in each run, so all rounds of one pr
 processes, share one layout. Its luck would then look like a narrow interval.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict
 from random import Random

@@ -3,8 +3,6 @@
 A peer that cannot be imported is `Absent`, with the reason, and stays visible in the tables.
 """
 
-from __future__ import annotations
-
 import importlib
 import re
 import sqlite3

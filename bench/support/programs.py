@@ -1,7 +1,5 @@
 """Compiles the C and Go programs that the suites run."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import zlib

@@ -1,7 +1,5 @@
 """The suites, and how to read the raw results of a run."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Finds the cases, chooses among them, and runs them in pytest processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

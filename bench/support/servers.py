@@ -1,7 +1,5 @@
 """Which servers of other projects are installed, and in which versions."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess
@@ -33,7 +31,7 @@ def version(name: str) -> str:
     """Return the version of a server, or "" if it is not installed."""
     try:
         done = subprocess.run(_COMMANDS[name], capture_output=True, encoding="utf-8", check=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return ""
     found = re.search(r"\d+(\.\d+)+", done.stdout + done.stderr)
     return found[0] if found else "unknown"

@@ -1,7 +1,5 @@
 """Results as text for the terminal, within 100 columns."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Callable, Iterable
 from itertools import zip_longest

@@ -4,8 +4,6 @@ Each turn is a new process, and for a cluster it is a new cluster. The ratios ar
 each round, and the rounds begin with the old and the new version alternately.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import os

@@ -4,8 +4,6 @@ They are plain loops and no lower bounds: a lookup that reads a smaller table, o
 take less time.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Writes reference/api.md and reference/api/ from the docstrings of the public names."""
 
-from __future__ import annotations
-
 import ast
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """Writes reference/cli.md from the commands and options that the command line declares."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap

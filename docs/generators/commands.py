@@ -1,7 +1,5 @@
 """Writes the tables of the Redis commands that the store has and lacks, from the store's own."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from generators.markup import table

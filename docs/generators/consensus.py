@@ -1,7 +1,5 @@
 """Keeps and writes the figures that compare Raft with Multi-Paxos."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Writes the opening of index.md from that of the README, so that the two cannot drift apart."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 

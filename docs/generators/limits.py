@@ -1,7 +1,5 @@
 """Writes the page of the limits that users can meet, with the values of `ringleader.limits`."""
 
-from __future__ import annotations
-
 import re
 
 from generators.markup import table

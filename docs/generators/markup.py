@@ -1,7 +1,5 @@
 """Writes Markdown: tables, blocks of code, and the text of docstrings."""
 
-from __future__ import annotations
-
 import ast
 import re
 import textwrap

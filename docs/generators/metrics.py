@@ -1,7 +1,5 @@
 """Writes the table of metrics, from what a node's collectors make of a status with every part."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from typing import Any, cast
 from unittest.mock import NonCallableMock

@@ -1,7 +1,5 @@
 """Writes the tables that compare placements and placement algorithms."""
 
-from __future__ import annotations
-
 import json
 
 from generators.markup import table

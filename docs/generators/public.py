@@ -3,8 +3,6 @@
 This is the only list of them. `INTRODUCTION` says what is promised for a name that is listed here.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 #: Stands for every member whose name does not begin with an underscore.

@@ -1,7 +1,5 @@
 """Writes the list and the diagram of the transitions between the roles of a consensus core."""
 
-from __future__ import annotations
-
 from html import escape
 from types import ModuleType
 

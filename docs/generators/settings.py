@@ -1,7 +1,5 @@
 """Writes the tables of the cluster file's keys and of the variables, from the table of settings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import MISSING
 from functools import partial

@@ -1,7 +1,5 @@
 """Writes the signature of a definition as Python."""
 
-from __future__ import annotations
-
 import ast
 import re
 

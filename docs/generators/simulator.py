@@ -1,7 +1,5 @@
 """Writes the simulator's invariants and profiles."""
 
-from __future__ import annotations
-
 from generators.markup import table
 from ringleader.sim import profiles
 from ringleader.sim.invariants import INVARIANTS

@@ -7,8 +7,6 @@ griffe does not suit this job: it parses the whole package, which takes ten time
 finds neither the docstrings of kernels nor the classes that `kernels.py` chooses at run time.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

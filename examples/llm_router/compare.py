@@ -8,8 +8,6 @@ sessions, and answers sooner for those. The load is light at first, and then hea
 the heavy part, one server fails. All routers run at the same time, for six minutes.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

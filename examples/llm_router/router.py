@@ -7,8 +7,6 @@ A server answers sooner if it still has the beginning of the prompt in its cache
 a session, or with the same prefix, go to the same server, unless that server is too busy.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json
@@ -54,7 +52,7 @@ def affinity(session: str | None, body: bytes) -> str:
         else:
             prefix = fields["prompt"][:PREFIX_CHARACTERS]
         return json.dumps([fields.get("model"), prefix], sort_keys=True)
-    except (ValueError, TypeError, LookupError, RecursionError):
+    except ValueError, TypeError, LookupError, RecursionError:
         raise ValueError('The body must be a JSON object with "messages" or "prompt".') from None
 
 
@@ -128,7 +126,7 @@ class Router:
                 f"{server}/health", timeout=HEALTH_TIMEOUT, allow_redirects=False
             ) as answer:
                 return answer.status == 200
-        except (aiohttp.ClientError, TimeoutError, ValueError):
+        except aiohttp.ClientError, TimeoutError, ValueError:
             return False
 
     def use(self, servers: set[str]) -> None:
@@ -155,7 +153,7 @@ class Router:
                 return failure(429, "All servers are busy.")
             try:
                 return await self.relay(request, body, server)
-            except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
+            except aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError:
                 # The server has seen nothing of the request, so another one may take it.
                 tried.add(server)
             except (aiohttp.ClientError, TimeoutError) as error:

@@ -8,8 +8,6 @@ and kills another, and checks that each answer is the right count. docs/howto/ow
 A file of SQLite stands in for the database that real workers would share.
 """
 
-from __future__ import annotations
-
 import signal
 import sqlite3
 import subprocess

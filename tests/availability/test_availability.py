@@ -1,7 +1,5 @@
 """Availability: exact answers against enumeration of every state, and against sampling."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from decimal import Decimal

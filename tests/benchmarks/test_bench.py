@@ -1,7 +1,5 @@
 """The bench suites still run, measure real work, and their results become a page."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

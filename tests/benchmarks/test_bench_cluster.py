@@ -1,7 +1,5 @@
 """The benchmarks of whole clusters check every reply, pair their rounds, and stay on loopback."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The benchmark of overload tells each kind of failure from an answer, and sums its attempts up."""
 
-from __future__ import annotations
-
 import os
 import socketserver
 import sys

@@ -3,8 +3,6 @@
 The results here are made up, so that each test knows what the page has to say.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

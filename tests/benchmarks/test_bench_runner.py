@@ -1,7 +1,5 @@
 """The harness and the command of the benchmarks. No test here depends on a real time."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import itertools

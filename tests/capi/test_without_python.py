@@ -3,8 +3,6 @@
 .ci/wheel runs these tests against the installed wheel.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

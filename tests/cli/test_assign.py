@@ -1,7 +1,5 @@
 """`ringleader assign`: every format in and out, every refusal, streams, memory."""
 
-from __future__ import annotations
-
 import csv
 import io
 import os

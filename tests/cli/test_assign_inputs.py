@@ -1,7 +1,5 @@
 """`ringleader assign` on tables as spreadsheets, databases and colleagues save them."""
 
-from __future__ import annotations
-
 import bz2
 import csv
 import datetime

@@ -1,7 +1,5 @@
 """The output of `ringleader assign` is whole or absent, and its text stays text."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """`ringleader assign` changes no key and no kept value without saying so."""
 
-from __future__ import annotations
-
 import csv
 import datetime
 import io

@@ -1,7 +1,5 @@
 """`ringleader availability`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """`ringleader bench` draws every command at random, from all keys and all kinds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from itertools import islice

@@ -1,7 +1,5 @@
 """The commands give the password only to servers that they trust."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Commands dial a node's `host`, and its `client_host` only from outside the nodes' network."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

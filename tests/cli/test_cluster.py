@@ -1,7 +1,5 @@
 """`up`, `serve`, `status` and `bench`, with nodes that only pretend: see fake_nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

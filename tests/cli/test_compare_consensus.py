@@ -1,7 +1,5 @@
 """`ringleader compare consensus`: the tables add up, the files are whole, misuse is refused."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import replace

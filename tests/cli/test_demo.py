@@ -1,7 +1,5 @@
 """`ringleader demo`, on fewer keys."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """examples/durable_counter.py does what docs/reference/driver.md says."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import runpy

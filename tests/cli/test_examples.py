@@ -1,7 +1,5 @@
 """Every example runs, by itself, and says something."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each command needs exactly one extra, and a missing package names that one."""
 
-from __future__ import annotations
-
 import ast
 import json
 import os

@@ -1,7 +1,5 @@
 """examples/growing_fleet moves the data of real processes, and notices a wrong read."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """`import --check` names what the programs of a real Redis would miss, without a cluster."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

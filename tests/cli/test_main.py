@@ -1,7 +1,5 @@
 """The entry point: what it needs, what it prints, how it ends."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Lists of nodes on the command line and in files, and text that is no UUID."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from contextlib import suppress

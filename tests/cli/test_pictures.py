@@ -1,7 +1,5 @@
 """The pictures can be read: their colours differ and are explained, and their bars are named."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from xml.etree import ElementTree
 

@@ -1,7 +1,5 @@
 """The commands on the manual's pages about placement print what the pages show."""
 
-from __future__ import annotations
-
 import doctest
 import re
 import shlex

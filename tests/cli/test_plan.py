@@ -1,7 +1,5 @@
 """`ringleader plan`, `plot` and `balance`."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """`ringleader ring show` and `ring plot`."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -1,7 +1,5 @@
 """`ringleader ring save-mapped` and `ring check-mapped`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What holds on every screen.  The tests walk the tree of commands, so a new one is held to it."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import io

@@ -1,7 +1,5 @@
 """`ringleader serve --class` and `ringleader token`, and the web application that uses both."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """A start stays short as long as it imports little.  `python -m bench.startup` measures it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The journal of a transfer keeps its published format, and a file of another kind is refused."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from hashlib import blake2b

@@ -1,7 +1,5 @@
 """The URLs and options of `ringleader import` and `ringleader export`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

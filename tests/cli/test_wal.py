@@ -1,7 +1,5 @@
 """`ringleader wal`: shows what is there, finds what is wrong, changes nothing."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

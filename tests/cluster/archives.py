@@ -7,8 +7,6 @@ An archive has a folder for each consensus algorithm. In it, `store` has three n
 of the program in `replicated/books.py`. Each log has snapshots, later entries and two terms.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import sys

@@ -1,7 +1,5 @@
 """Clients that transfer money between accounts in different shards of a real cluster."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator, Sequence

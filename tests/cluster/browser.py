@@ -1,7 +1,5 @@
 """Chromium without a window, for tests of the console.  It can look up no name."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

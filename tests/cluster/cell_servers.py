@@ -1,7 +1,5 @@
 """Servers for tests of the lock service's client, and a relay that loses what they say."""
 
-from __future__ import annotations
-
 import select
 import socket
 import ssl

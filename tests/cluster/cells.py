@@ -1,7 +1,5 @@
 """Clusters with a lock service, and their clients: kazoo, and a bare socket."""
 
-from __future__ import annotations
-
 import json
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Real clusters for tests."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from pathlib import Path
 

@@ -6,8 +6,6 @@ gets a new network namespace of a `Wan`, and so a new address. The old address t
 and the container's name keeps leading there for a while.
 """
 
-from __future__ import annotations
-
 import compileall
 import contextlib
 import http.client

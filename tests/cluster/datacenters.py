@@ -8,8 +8,6 @@ The real pip installs a wheel that refers to this clone and to the dependencies 
 RINGLEADER_WHEELS=FOLDER, it installs those that the guide's command has built there.
 """
 
-from __future__ import annotations
-
 import compileall
 import os
 import re

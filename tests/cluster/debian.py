@@ -4,8 +4,6 @@ All machines begin with the same root, which debian.sh bootstraps from Debian's 
 minutes, so it is kept in `CACHE`, which you may delete at any time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib

@@ -1,7 +1,5 @@
 """Servers for the clients of ZooKeeper: a cell of real nodes, and Debian's ZooKeeper itself."""
 
-from __future__ import annotations
-
 import re
 import socket
 import subprocess

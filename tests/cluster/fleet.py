@@ -4,8 +4,6 @@ Each worker asks what it owns a hundred times a second. All share one clock, bec
 machine.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

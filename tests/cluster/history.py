@@ -16,8 +16,6 @@ which must all be there in the end when their write was acknowledged; counters, 
 counted every acknowledged increment once, and no more than were tried.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Runs kazoo's own tests against three real nodes: `make kazoo`.  Arguments go to pytest."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

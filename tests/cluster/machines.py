@@ -1,7 +1,5 @@
 """What the tests need that run this code on the fresh machines of machines.sh."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -4,8 +4,6 @@ Every trouble is undone before the next one begins, and the cluster has to take 
 run proves that it survives, and not only that it does no wrong.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Reads the pages of a node's HTTP port."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A PostgreSQL with its default settings, and a PgBouncer, from Debian's packages."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

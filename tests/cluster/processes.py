@@ -8,8 +8,6 @@
 A node dies with the process that started it, whatever happens to that one (Linux).
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

@@ -1,7 +1,5 @@
 """A real Redis on a port of 127.0.0.1."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Earlier releases, from the history of the repository, for tests of what they leave behind."""
 
-from __future__ import annotations
-
 import io
 import subprocess
 import tarfile
@@ -25,7 +23,7 @@ def check_out(commit: str, folder: Path, *paths: str) -> None:
         packed = subprocess.run(
             ["git", "-C", str(ROOT), "archive", commit, *paths], capture_output=True, check=True
         ).stdout
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("Earlier releases need git and the whole history: git fetch --unshallow")
     unpack(packed, folder)
 

@@ -1,7 +1,5 @@
 """Clients and tools that knew a cluster before it moved and split."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 `test_monitoring.py` tries every rule with its own delay, on recorded samples.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

@@ -1,7 +1,5 @@
 """What a release of any feature level has stored opens whole, and the cluster goes on with it."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 from pathlib import Path

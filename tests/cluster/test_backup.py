@@ -1,7 +1,5 @@
 """Backups of real clusters, and the clusters that are restored from them."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """What strangers send: clear errors, no crash, no growth, and the others are served meanwhile."""
 
-from __future__ import annotations
-
 import random
 import resource
 import selectors

@@ -1,7 +1,5 @@
 """Blocked clients and memory limits on real nodes."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Real nodes that are slow, but do not fail, repeat nothing and fail no read."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

@@ -1,7 +1,5 @@
 """Who may use the lock service: passwords, TLS and certificates."""
 
-from __future__ import annotations
-
 import shlex
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """kazoo's sessions and locks while nodes die, stand still and come back."""
 
-from __future__ import annotations
-
 import json
 import resource
 import socket

@@ -1,7 +1,5 @@
 """How a cluster gets its lock service, and that it never gets two."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """ZooKeeper's own clients against three nodes: zkCli, and Curator's recipes."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The lock service in a network that fails: no answer is wrong, and no lock has two holders."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import threading

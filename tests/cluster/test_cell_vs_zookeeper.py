@@ -1,7 +1,5 @@
 """The same random requests to ZooKeeper 3.8 and to a cell: equal replies, and equal events."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack

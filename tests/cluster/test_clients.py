@@ -1,7 +1,5 @@
 """The clients that people have: redis-py, its RedisCluster and Lock, redis-cli, redis-benchmark."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Real clients on real nodes: each key is listed once, and no count is lost."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path

@@ -4,8 +4,6 @@ The build needs the packages of Debian, conda-forge and PyPI. It runs in the roo
 is kept in that module's cache. So it compiles again only after a change to a compiled source.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 RINGLEADER_PICTURES=1 also makes the manual's pictures, and more of them in build/pictures.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

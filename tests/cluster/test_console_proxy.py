@@ -1,7 +1,5 @@
 """The console behind a real nginx, with the configuration of the manual."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import re

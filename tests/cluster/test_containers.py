@@ -1,7 +1,5 @@
 """The containers of deploy/ lose no write through the operations of its README."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

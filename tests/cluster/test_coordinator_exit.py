@@ -1,7 +1,5 @@
 """A coordinator that stops leaves nothing to recover. One that hangs is recovered by idle nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

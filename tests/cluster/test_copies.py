@@ -1,7 +1,5 @@
 """Copies of real clusters leave their originals alone, and moved clusters find together."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """kill -9 at random moments: what was acknowledged is there, and the history is linearizable."""
 
-from __future__ import annotations
-
 import json
 import random
 import time

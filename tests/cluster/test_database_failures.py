@@ -1,7 +1,5 @@
 """What databases with different policies do when a datacenter is lost or cut off."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import hiredis

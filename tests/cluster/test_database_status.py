@@ -1,7 +1,5 @@
 """`cluster set --db` on real nodes, and what the commands, metrics and console then show."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A disk that is full: nothing more is acknowledged, the node says so, and space helps."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Nodes that their environment alone configures: bootstrap, joining, lost volumes, scaling down."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -104,7 +102,7 @@ class Pods:
                 return bytes(page.read())
         except urllib.error.HTTPError as error:
             error.close()
-        except (urllib.error.URLError, ConnectionError):
+        except urllib.error.URLError, ConnectionError:
             pass
         return b""
 

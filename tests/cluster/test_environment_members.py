@@ -1,7 +1,5 @@
 """Members of a replicated class that their environment alone configures."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Databases of real nodes begin at their first use, and survive restarts, losses and splits."""
 
-from __future__ import annotations
-
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Three nodes become six, then three others, under load.  Nodes die in the steps of the moves."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import signal

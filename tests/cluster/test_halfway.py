@@ -1,7 +1,5 @@
 """Directories that a release has left in the middle of a founding or a restore."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

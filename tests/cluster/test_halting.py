@@ -1,7 +1,5 @@
 """Moves stand still: they are paused or cancelled, or the cluster map has no majority."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

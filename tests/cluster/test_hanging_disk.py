@@ -1,7 +1,5 @@
 """A disk whose writes neither return nor fail: the lead goes elsewhere, and the node says why."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Real nodes with a fault: the commands tell of it, and only that node's probe fails."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

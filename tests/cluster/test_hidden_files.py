@@ -1,7 +1,5 @@
 """Hidden files in a data directory are ignored and left alone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

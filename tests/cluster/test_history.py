@@ -1,7 +1,5 @@
 """The judge is judged: an honest server passes, and each kind of dishonest one is found out."""
 
-from __future__ import annotations
-
 import random
 import socket
 import socketserver

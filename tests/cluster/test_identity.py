@@ -1,7 +1,5 @@
 """Whose data a directory holds, and what a configuration may not contradict."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Idle shards quiesce in real nodes, and still expire keys and outlive a node."""
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import ExitStack

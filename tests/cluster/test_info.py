@@ -1,7 +1,5 @@
 """INFO's memory, hits, misses and expired keys mean what they mean in Redis."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

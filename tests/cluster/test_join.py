@@ -1,7 +1,5 @@
 """Machines join real clusters, and those that must not are refused."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import signal

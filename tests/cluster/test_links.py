@@ -1,7 +1,5 @@
 """Real nodes in three network namespaces serve through a broken link, and beside a thin one."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

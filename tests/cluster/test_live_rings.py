@@ -1,7 +1,5 @@
 """`ringleader.live` on three real nodes."""
 
-from __future__ import annotations
-
 import itertools
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`ringleader.locks` and its commands, on real nodes and on a real ZooKeeper."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

@@ -3,8 +3,6 @@
 tests/locks/test_locks_protocol.py has the rules themselves, on a clock that it moves.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

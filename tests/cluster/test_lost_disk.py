@@ -1,7 +1,5 @@
 """A node whose disk is gone: it must not vote as if it had promised nothing."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

@@ -1,7 +1,5 @@
 """A follower whose disk is put back to an older image says so, and fetches all data again."""
 
-from __future__ import annotations
-
 import shutil
 from functools import partial
 from pathlib import Path

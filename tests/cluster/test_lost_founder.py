@@ -1,7 +1,5 @@
 """A founder whose cluster file says one replica: by that file, an empty disk is a new cluster."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What the cluster file still decides once there is a cluster map."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

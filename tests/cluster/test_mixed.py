@@ -1,7 +1,5 @@
 """Nodes of the last release and of today in one cluster, under kills, stops, moves and splits."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What an operator sees of real nodes."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Kills, stops, cuts and heals under load: no acknowledged write is lost, no answer is wrong."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Most of an idle node's memory is code, so a node imports nothing that it does not need."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Each failure of a real cluster is one problem, for both status commands and the console."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

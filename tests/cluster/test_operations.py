@@ -3,8 +3,6 @@
 cluster/datacenters.py says how to run the guides from wheels.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

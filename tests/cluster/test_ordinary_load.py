@@ -1,7 +1,5 @@
 """Real nodes refuse and drop nothing because of latency, but shed what a disk cannot write."""
 
-from __future__ import annotations
-
 import resource
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """All nodes are killed under load, with a long log since the last snapshot, and come back."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The recorded lists only grow. RINGLEADER_RECORD=1 adds the names that the cluster shows now.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """`live.own` and `live.route` on our lock service and on ZooKeeper."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

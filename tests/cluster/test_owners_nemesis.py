@@ -1,7 +1,5 @@
 """No key has two owners, and no token falls, while workers, nodes and networks fail."""
 
-from __future__ import annotations
-
 import random
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The files of docs/howto/owners.md, on a real PostgreSQL, uvicorn and gunicorn."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Real clusters with a password: who gets in, and what the admin key is good for."""
 
-from __future__ import annotations
-
 import base64
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Published messages between real nodes, and what subscribers see when a node fails."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 test_operations.py installs a rebuilt folder on real machines.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

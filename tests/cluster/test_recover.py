@@ -1,7 +1,5 @@
 """Real clusters after accidents that no majority survives, and the bootstrap that prevents one."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from pathlib import Path

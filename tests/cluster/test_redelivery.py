@@ -1,7 +1,5 @@
 """By default, real nodes return the elements that no client has got, and no others."""
 
-from __future__ import annotations
-
 import select
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """What Redis clients see of databases at a memory limit, after a split, and without a majority."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """A node whose log is damaged or lost fetches everything again, without an operator."""
 
-from __future__ import annotations
-
 import shutil
 from functools import partial
 from pathlib import Path

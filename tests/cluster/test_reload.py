@@ -1,7 +1,5 @@
 """SIGHUP: new certificates, passwords and log level on all ports, or nothing."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

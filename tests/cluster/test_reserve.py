@@ -1,7 +1,5 @@
 """Once a user has the right `reserve`, only such users may fill the last tenth of the memory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

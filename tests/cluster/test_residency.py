@@ -1,7 +1,5 @@
 """A database with `replicas eu=3` never reaches a disk outside eu."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from pathlib import Path
@@ -21,7 +19,7 @@ def holders(cluster: Cluster, value: bytes) -> set[str]:
     def has(path: Path) -> bool:
         try:
             return value in path.read_bytes()
-        except (FileNotFoundError, IsADirectoryError):  # a running node deletes files
+        except FileNotFoundError, IsADirectoryError:  # a running node deletes files
             return False
 
     return {

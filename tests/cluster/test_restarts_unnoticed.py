@@ -1,8 +1,6 @@
 """Busy clients that never retry get no error from a rolling restart, and come back to their
 node."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

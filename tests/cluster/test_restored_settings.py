@@ -1,7 +1,5 @@
 """What `ringleader cluster set` has changed reaches a backup, and the restored cluster."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """With default settings, real nodes lose no job, invite no second write and leak nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

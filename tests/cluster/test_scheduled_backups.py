@@ -1,7 +1,5 @@
 """Real nodes take, keep and report backups on a schedule."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

@@ -1,7 +1,5 @@
 """A scheduled job runs once among several replicas: `once`, `lock --once`, and the guide."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import os

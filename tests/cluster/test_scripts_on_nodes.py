@@ -1,7 +1,5 @@
 """Scripts on real nodes: from any node, at their limits, and across a restart."""
 
-from __future__ import annotations
-
 import re
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Clients of Redis Sentinel against real nodes, which die or are cut off."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing

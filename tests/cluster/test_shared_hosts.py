@@ -1,7 +1,5 @@
 """Real nodes that share hosts."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

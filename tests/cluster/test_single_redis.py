@@ -1,7 +1,5 @@
 """With its defaults, a cluster is one Redis to programs, and shows what they are refused."""
 
-from __future__ import annotations
-
 import http.client
 import time
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """A node that was away is sent a snapshot, is killed on the way, and never shows half of it."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Shards of real nodes are split while clients write."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A leader that stands still for longer than its lease, and wakes up believing that it leads."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a start does to files of before, and what one that fails says by its exit code."""
 
-from __future__ import annotations
-
 import configparser
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """A node tells systemd that it is ready and alive. A socket of the test stands in for systemd."""
 
-from __future__ import annotations
-
 import asyncio
 import configparser
 import os

@@ -1,7 +1,5 @@
 """The manual's fixtures for pytest work, also for several runs at once."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Nodes that speak TLS with each other, and strangers at their ports."""
 
-from __future__ import annotations
-
 import re
 import socket
 import subprocess

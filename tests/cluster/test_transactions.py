@@ -3,8 +3,6 @@
 `make search` runs the full form of each test, and other runs a short one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import shutil

@@ -3,8 +3,6 @@
 Both directions are the same code, so these tests copy from one real Redis to another.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """`ringleader import` and `ringleader export` between a real Redis and real nodes."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """`import` says before it copies whether the data will fit."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`ringleader import` and `ringleader export` between a real ZooKeeper and the lock service."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

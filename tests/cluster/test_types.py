@@ -1,7 +1,5 @@
 """Keys of every type on real nodes: long replies, and a split, a move, a backup and a restore."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A cluster of the last release is upgraded node by node, under load, and every write stays."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Users of real clusters: one change reaches all nodes, and the status shows what differs."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

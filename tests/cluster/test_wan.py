@@ -4,8 +4,6 @@ What is measured by the way is printed (`pytest -s`); the bounds here only tell 
 what it should from one that does not, however busy the machine is.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack, suppress
 from pathlib import Path

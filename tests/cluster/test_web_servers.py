@@ -1,7 +1,5 @@
 """Our clients in the workers of gunicorn and uWSGI, which load the application first."""
 
-from __future__ import annotations
-
 import os
 import signal
 import ssl

@@ -1,7 +1,5 @@
 """A node that starts with a wrong clock.  Only its process sees that clock."""
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path

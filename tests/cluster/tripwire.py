@@ -10,8 +10,6 @@ In FOLDER:
     NAME.node   `Seat`, from each node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

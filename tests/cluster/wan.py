@@ -17,8 +17,6 @@ Datacenter i (from 1) has the addresses 10.i.0.2 and up, one for each node.
 It needs Linux, root, /dev/net/tun and iproute2; `missing()` says what there is not.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import heapq

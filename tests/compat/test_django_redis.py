@@ -1,7 +1,5 @@
 """The recipe for django-redis in docs/howto/switch.md, against real Redis servers."""
 
-from __future__ import annotations
-
 import re
 import sys
 from contextlib import ExitStack

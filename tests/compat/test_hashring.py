@@ -1,7 +1,5 @@
 """The drop-in for hashring answers and raises as hashring does."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

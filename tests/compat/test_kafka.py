@@ -1,7 +1,5 @@
 """The partitioners beside those of aiokafka and kafka-python, alone and in their producers."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

@@ -1,7 +1,5 @@
 """examples/llm_router, over HTTP, in front of servers that stream until the test ends them."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

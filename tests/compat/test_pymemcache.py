@@ -1,7 +1,5 @@
 """`Hasher` beside pymemcache's own hasher: alone, in its client, and in Django."""
 
-from __future__ import annotations
-
 import enum
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Users' subclasses of the adapters, and adapters that are sent to other processes."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import json

@@ -3,8 +3,6 @@
 tooz has many dependencies, so `make test` does not install it. `.ci/engines` runs the comparisons.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from functools import partial

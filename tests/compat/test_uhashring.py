@@ -1,7 +1,5 @@
 """The drop-in for uhashring answers and raises as uhashring does."""
 
-from __future__ import annotations
-
 import gc
 import os
 import pickle

@@ -1,7 +1,5 @@
 """`aio.AsyncDriver`: its clock, its storage, its snapshots and its failures."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import deque

@@ -4,8 +4,6 @@ The bugs are put into the source of the cores, so this file runs itself with RIN
 It does that with `python -O`, where no assertion works.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A member that was away is copied while the group goes on and takes snapshots."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

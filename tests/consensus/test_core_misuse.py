@@ -4,8 +4,6 @@ changed.
 What is Raft's alone is in test_misuse.py, what is Multi-Paxos' alone in test_paxos_misuse.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any

@@ -3,8 +3,6 @@
 §n is a section of Lamport, "Paxos Made Simple", 2001.  Sentences in quotation marks are its own.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections import Counter
 from random import Random

@@ -1,7 +1,5 @@
 """The order persist, send, apply; and what those who asked are told."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A driver calls the package's cores in C, and still honors any other core and any subclass."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """What a group was founded with is on record: a node that comes back with anything else is refused,
 whatever its storage is."""
 
-from __future__ import annotations
-
 import pickle
 import struct
 from collections.abc import Callable

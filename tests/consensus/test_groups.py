@@ -1,7 +1,5 @@
 """Many groups on three nodes in one process: agreement, rest, and everything that has to end it."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from itertools import pairwise

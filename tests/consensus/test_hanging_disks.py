@@ -3,8 +3,6 @@
 What both cores do alike; each test runs on both.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

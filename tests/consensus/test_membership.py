@@ -1,7 +1,5 @@
 """Configurations and the steps between them, as tables; their bytes, also damaged ones."""
 
-from __future__ import annotations
-
 import pickle
 from typing import Any
 

@@ -3,8 +3,6 @@
 Then messages in any order at all: whatever comes, a core keeps what Raft promises.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

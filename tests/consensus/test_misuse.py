@@ -1,8 +1,6 @@
 """What a caller of Raft can do wrong: each a typed error that says what to do, and nothing has
 changed.  What is the same with every core is in test_core_misuse.py."""
 
-from __future__ import annotations
-
 import pytest
 from support.core_group import work
 from support.raft_group import Group, leading, raft, stored

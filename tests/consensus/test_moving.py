@@ -1,7 +1,5 @@
 """What a replica's move needs of the cores and the driver."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """`ringleader.consensus` has its public names at the top, and loads what is asked for alone."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

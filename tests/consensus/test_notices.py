@@ -1,7 +1,5 @@
 """A driver's callbacks: their errors, the notices, the end of a change, and the awaitable forms."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from functools import partial

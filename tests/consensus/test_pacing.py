@@ -1,7 +1,5 @@
 """A driver with a pacer: backlogs, cuts and restores go in slices, on the real log."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections import deque

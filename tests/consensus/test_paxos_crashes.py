@@ -1,7 +1,5 @@
 """Multi-Paxos on disks that die between any two records; see `crashing`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A planned change of leader leaves no proposal with an unknown outcome."""
 
-from __future__ import annotations
-
 from support.core_group import work
 from support.paxos_group import accepted, kinds, leading
 

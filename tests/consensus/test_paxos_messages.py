@@ -3,8 +3,6 @@
 Then messages in any order at all: whatever comes, a core keeps what an acceptor promises.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

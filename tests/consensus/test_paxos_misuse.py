@@ -1,8 +1,6 @@
 """What a caller of Multi-Paxos can do wrong: each a typed error that says what to do, and nothing
 has changed.  What is the same with every core is in test_core_misuse.py."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

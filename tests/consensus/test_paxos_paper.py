@@ -6,8 +6,6 @@ Paxos", 2016; D§n is Ongaro's dissertation, 2014, for what both cores share.  S
 marks are theirs, the others say in our words what they say at length.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

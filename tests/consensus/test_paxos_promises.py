@@ -1,7 +1,5 @@
 """Promises in ranges: their size, their loss, nodes of earlier releases, and the stored commit."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """Quiesced groups, simulated: leases stay safe, failures are noticed in time, and cost is low."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Sequence
 from functools import partial

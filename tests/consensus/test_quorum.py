@@ -1,7 +1,5 @@
 """Quorum systems: the public contract, tables of cases, and brute force over all sets."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 from collections.abc import Iterable

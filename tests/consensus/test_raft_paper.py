@@ -5,8 +5,6 @@
 theirs, the others say in our words what they say at length.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import pairwise
 from typing import Any

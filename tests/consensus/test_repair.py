@@ -1,7 +1,5 @@
 """A member that lost acknowledged entries is noticed and repaired, and does no harm meanwhile."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Slices grow for cheap entries, and stay at one step for costly ones."""
 
-from __future__ import annotations
-
 import asyncio
 
 import numpy as np

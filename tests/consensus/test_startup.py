@@ -1,7 +1,5 @@
 """`load_core` gives a core all of its stored state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

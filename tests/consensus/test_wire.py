@@ -1,7 +1,5 @@
 """Messages as bytes: every kind there and back, and nothing else gets through."""
 
-from __future__ import annotations
-
 import re
 import struct
 from pathlib import Path

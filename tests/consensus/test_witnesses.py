@@ -1,7 +1,5 @@
 """What a group with witnesses survives: consensus/raft/README.md, "Witnesses"."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Keys and locators that all engines are tried on."""
 
-from __future__ import annotations
-
 import datetime
 import decimal
 import importlib.util

@@ -3,8 +3,6 @@
 All listen on loopback, with no dashboard, and report to nobody.
 """
 
-from __future__ import annotations
-
 import doctest
 import os
 import re

@@ -1,7 +1,5 @@
 """`ringleader.dask` gives the owners of a single process, also with worker processes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Polars and DuckDB give the owners that `ring[key]` gives, and a missing engine is named."""
 
-from __future__ import annotations
-
 import importlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`ringleader.numba` gives the answers of Python inside compiled functions. .ci/engines runs it."""
 
-from __future__ import annotations
-
 import weakref
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The page's recipe for Ray gives the owners of a single process."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Iterator
 from pathlib import Path

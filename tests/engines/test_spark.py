@@ -1,7 +1,5 @@
 """`ringleader.spark` gives the owners of a single process.  Jobs are few: each takes a while."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Pickles of the first release open, with the answers that vectors/make_released.py recorded."""
 
-from __future__ import annotations
-
 import base64
 import json
 import pickle

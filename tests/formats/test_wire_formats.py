@@ -1,7 +1,5 @@
 """Renaming a class or a field changes no stored or sent byte, no setting and no logger's name."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import tomllib

@@ -8,8 +8,6 @@ a name, the scripts that are known to fail are left out. With them, such a scrip
 By default, all run in database 0 with one shard, as after `ringleader up`, and then with three.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

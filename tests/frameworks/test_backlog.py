@@ -4,8 +4,6 @@ Their clients use a node that does not lead. With `-s`, the test of BullMQ print
 scripts took, and the longest wait of other clients meanwhile.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 The frameworks have an environment of their own, which `.ci/frameworks --install` sets up.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Each program in workers/ writes the numbers of its jobs to the files `acknowledged` and `ran`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ This installs BullMQ and Taskiq below build/. Each program in workers/ writes th
 jobs to the files `acknowledged` and `ran`.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

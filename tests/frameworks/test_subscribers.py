@@ -1,7 +1,5 @@
 """Real frameworks go on after a node has closed their subscribers."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A real Traefik follows its routes by keyspace events, also when the leader is killed."""
 
-from __future__ import annotations
-
 import http.client
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """An application that PyInstaller has frozen finds what ringleader imports by computed names."""
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

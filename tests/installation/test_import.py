@@ -1,7 +1,5 @@
 """`import ringleader` loads nothing before it is needed, and hides no name and no error."""
 
-from __future__ import annotations
-
 import dataclasses
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The limits of cgroups are read from directories that look like those of Linux."""
 
-from __future__ import annotations
-
 import random
 import threading
 from pathlib import Path

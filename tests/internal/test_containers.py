@@ -3,8 +3,6 @@
 For a class whose keys are no positions, that gives wrong items without an error, or never ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from importlib import import_module
 

@@ -1,7 +1,5 @@
 """An interrupted `with` statement leaves no lock held, on any Python."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from random import Random

@@ -1,7 +1,5 @@
 """The public driver: any container in, one array out, whole or not at all."""
 
-from __future__ import annotations
-
 import array
 import re
 import threading

@@ -1,7 +1,5 @@
 """Runs workload.py in a pod of the lab, and judges what its clients have seen."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

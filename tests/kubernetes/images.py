@@ -6,8 +6,6 @@ These images are kept in the cache of `cluster.debian`, so only the first run co
 release.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -7,8 +7,6 @@ seen by a node. Volumes are folders, and nothing enforces a NetworkPolicy.
 The control plane is at 10.88.0.1. Machine N is at 10.88.0.1N, and its pods are in 10.244.N.0/24.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

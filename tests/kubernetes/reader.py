@@ -1,7 +1,5 @@
 """Follows deploy/README.md in the lab, with its commands and values as the page prints them."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import shlex

@@ -3,8 +3,6 @@
 These scenarios mostly wait, so test_guide.py runs them at the same time in its lab.
 """
 
-from __future__ import annotations
-
 import base64
 import shlex
 

@@ -1,7 +1,5 @@
 """The chart renders valid objects, refuses wrong values, and is the source of kubernetes.yaml."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 All tests share one lab, so they are in one file. Each has a namespace of its own.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

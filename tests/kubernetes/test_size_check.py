@@ -1,7 +1,5 @@
 """The chart's hook refuses a size that would stop members, and passes if no node answers."""
 
-from __future__ import annotations
-
 import json
 import runpy
 import socket

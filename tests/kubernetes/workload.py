@@ -4,8 +4,6 @@ Its folder has the guide's example as `connect.py`. It appends what happens to `
 At its end, it reads back every acknowledged key, and also those in `earlier.json`.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -6,8 +6,6 @@ most two partitions without an owner for longer than four timeouts, however ofte
 tests/cluster/test_owners.py has the real locks, threads and handlers.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`ringleader.live` without a cluster.  tests/cluster/test_live_rings.py has real ones."""
 
-from __future__ import annotations
-
 import copy
 import json
 import pickle

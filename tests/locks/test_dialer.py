@@ -1,7 +1,5 @@
 """Which server a session uses, on a network and a clock that the test makes up."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

@@ -9,8 +9,6 @@ The bounds on liveness, for a timeout of 10 s:
   ended. A session that is alive never uses a server that lags behind it.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random

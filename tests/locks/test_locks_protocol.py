@@ -1,7 +1,5 @@
 """The client's rules against a real cell in this process, with a clock that the test moves."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """The client against a server that says what the test wants, with a clock that the test moves."""
 
-from __future__ import annotations
-
 import math
 import socket
 import threading

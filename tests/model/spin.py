@@ -1,7 +1,5 @@
 """Compiles the models with Spin, and runs a search or follows a trace of the simulator."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

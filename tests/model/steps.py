@@ -5,8 +5,6 @@ difference. As in the models, a step that changes a replica's term, vote or log 
 write is durable. The steps of a leader's memory happen at once.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

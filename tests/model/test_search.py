@@ -1,7 +1,5 @@
 """Spin visits every state of the models within small bounds, and finds each deliberate fault."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

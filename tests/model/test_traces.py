@@ -1,7 +1,5 @@
 """The models allow every step of the real nodes in the simulator, and forbid wrong steps."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cache

@@ -1,7 +1,5 @@
 """Points that share a circle out: the native kernel and its reference, and what both promise."""
 
-from __future__ import annotations
-
 import random
 from types import ModuleType
 from typing import Any

@@ -1,7 +1,5 @@
 """The kernels of bounded loads do what their references do, and both keep their contract."""
 
-from __future__ import annotations
-
 from types import ModuleType
 from typing import Any
 

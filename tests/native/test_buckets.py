@@ -1,7 +1,5 @@
 """The native AnchorHash and MementoHash do what their references do."""
 
-from __future__ import annotations
-
 from types import ModuleType
 from typing import Any
 

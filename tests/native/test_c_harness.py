@@ -1,7 +1,5 @@
 """The programs in tests/c: a ring with tokens that no hash gives, a keyspace without memory."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The kernel of the adapters for pymemcache and Kafka does what its reference does."""
 
-from __future__ import annotations
-
 import copy
 from array import array
 from random import Random

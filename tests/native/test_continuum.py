@@ -1,7 +1,5 @@
 """The native continuum kernel does what its reference does, and both keep their contract."""
 
-from __future__ import annotations
-
 from random import Random
 from types import ModuleType
 from typing import Any

@@ -1,7 +1,5 @@
 """Jump hash: the vectors do the paper's double arithmetic bit for bit."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

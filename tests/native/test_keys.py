@@ -1,7 +1,5 @@
 """The native column reads what its reference reads, refuses what it refuses, in its words."""
 
-from __future__ import annotations
-
 import datetime
 import decimal
 import enum

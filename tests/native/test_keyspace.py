@@ -1,7 +1,5 @@
 """Both implementations of the keyspace act as a dict, with the same bytes and refusals."""
 
-from __future__ import annotations
-
 import gc
 import random
 from concurrent.futures import ThreadPoolExecutor

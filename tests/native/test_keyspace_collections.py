@@ -1,7 +1,5 @@
 """Both implementations of the keyspace agree on lists, sets, sorted sets and streams."""
 
-from __future__ import annotations
-
 import gc
 import math
 import random

@@ -1,7 +1,5 @@
 """The native log does what its reference does, and both keep their contract."""
 
-from __future__ import annotations
-
 import copy
 import gc
 import json

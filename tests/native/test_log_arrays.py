@@ -1,7 +1,5 @@
 """Both logs take rows, records and ragged buffers, give them back, and can be looped over."""
 
-from __future__ import annotations
-
 import ctypes
 import pickle
 import subprocess

@@ -1,7 +1,5 @@
 """The log's methods with C integers answer as the public ones do, and check their bounds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import product
 from typing import Any

@@ -1,7 +1,5 @@
 """The direct path of `lookup`, `lookup_names` and `group_keys` against the general path."""
 
-from __future__ import annotations
-
 import gc
 import inspect
 import itertools

@@ -1,7 +1,5 @@
 """Maglev: filling, the modulus without a division, and the line from keys to owners."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The two writers and parsers of mapped ring files agree, also on hostile bytes."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections import Counter

@@ -1,7 +1,5 @@
 """The native movement kernel does what its reference does, and both what the definition says."""
 
-from __future__ import annotations
-
 from types import ModuleType
 from typing import Any
 

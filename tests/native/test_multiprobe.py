@@ -1,7 +1,5 @@
 """Multi-probe hashing: the kernel against distances sorted one by one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The kernel finds and replaces items as decoding would, and survives damaged rows."""
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 from types import ModuleType

@@ -1,7 +1,5 @@
 """The native tables of partitions do what their reference does, and both keep their contract."""
 
-from __future__ import annotations
-
 from types import ModuleType
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The kernel of phases and its reference find the ranges that the definition gives."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import Any
 

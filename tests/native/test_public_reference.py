@@ -1,7 +1,5 @@
 """`ringleader.reference` answers as the compiled ring does, without its code."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The native quorum kernel does what its reference does, and both keep their contract."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from types import ModuleType
 from typing import Any

@@ -1,7 +1,5 @@
 """Records and their reference implementation: the same bytes, and the same refusals."""
 
-from __future__ import annotations
-
 from types import ModuleType
 
 import pytest

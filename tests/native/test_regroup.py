@@ -1,7 +1,5 @@
 """Sorting rows into groups, and converting UUIDs: the kernels against their references."""
 
-from __future__ import annotations
-
 import uuid
 from importlib import import_module
 from typing import Any

@@ -1,7 +1,5 @@
 """The native rendezvous hashing does what its reference does."""
 
-from __future__ import annotations
-
 import math
 from types import ModuleType
 from typing import Any

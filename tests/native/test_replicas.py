@@ -1,7 +1,5 @@
 """Replica policies: the native kernel does what its reference does, on every instruction level."""
 
-from __future__ import annotations
-
 import random
 from functools import cache, partial
 from types import ModuleType

@@ -1,7 +1,5 @@
 """Parsing commands: both implementations agree, and accept only whole arrays of strings."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from types import ModuleType

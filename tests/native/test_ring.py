@@ -1,7 +1,5 @@
 """The native ring kernel does what its reference does, and both keep their contract."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from types import ModuleType
 from typing import Any

@@ -1,7 +1,5 @@
 """A ring's points are sorted exactly, however their tokens are spread."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from support.inverse import around, undo

@@ -1,7 +1,5 @@
 """Lookups through the cells of a small ring give the owners that its points define."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Both implementations find every change of a value, and every further reference to its parts."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import weakref

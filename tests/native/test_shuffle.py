@@ -1,7 +1,5 @@
 """Shuffle sharding: the kernel against its reference."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

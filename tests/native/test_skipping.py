@@ -1,7 +1,5 @@
 """Leaving nodes out: the kernel against its reference."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The native slot table does what its reference does, and both refuse the same."""
 
-from __future__ import annotations
-
 from types import ModuleType
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The native snapshot does what its reference does, and both refuse the same."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

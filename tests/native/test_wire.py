@@ -1,7 +1,5 @@
 """The codec of messages and its reference: the same bytes, messages and refusals."""
 
-from __future__ import annotations
-
 import pickle
 import random
 import struct

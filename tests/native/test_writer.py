@@ -1,7 +1,5 @@
 """Both implementations of the disk writer: writes, failures, forks and closing."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """Databases in a backup file: their policies, copies for one datacenter, restores and salvage."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import struct

@@ -1,7 +1,5 @@
 """The backup file, what a restore refuses, and what is salvaged from logs that differ."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

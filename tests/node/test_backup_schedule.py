@@ -1,7 +1,5 @@
 """The settings, times and files of scheduled backups, without running nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -1,7 +1,5 @@
 """A restore keeps the old cluster's settings, or says which ones it changes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

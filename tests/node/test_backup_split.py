@@ -1,7 +1,5 @@
 """Backups of split shards, and the layout that tools get from a node."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What backups from directories and restores do with transactions across shards."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -1,8 +1,6 @@
 """A node and its directory: what it may begin with, and that no interruption makes it a voter that
 has forgotten what it promised."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """What a start says when it is slow, or a port is taken."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

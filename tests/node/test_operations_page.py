@@ -1,7 +1,5 @@
 """docs/reference/cluster-file.md has every key."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import fields
 from pathlib import Path

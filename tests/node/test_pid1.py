@@ -1,7 +1,5 @@
 """As process 1 of a container, the command obeys a SIGTERM at any moment of its start."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A node fits the limits that are not set to the memory of its cgroup."""
 
-from __future__ import annotations
-
 import tomllib
 from dataclasses import asdict
 from typing import Any

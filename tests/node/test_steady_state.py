@@ -4,8 +4,6 @@ Three nodes run on one event loop. Ticks and periodic jobs add to some commands,
 the cheapest of many. The ticks are long, so that even on a slow disk most commands meet none.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """HashRing(placement="balanced"): even shares, exact movement, history, and its saved form."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 import random

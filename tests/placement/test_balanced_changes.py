@@ -1,7 +1,5 @@
 """A balanced ring keeps its circle and patches its table. Nobody can tell from its results."""
 
-from __future__ import annotations
-
 import random
 import threading
 from itertools import cycle

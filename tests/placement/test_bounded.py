@@ -1,7 +1,5 @@
 """Bounded loads: never above the bound, few diversions, and only the moves that are needed."""
 
-from __future__ import annotations
-
 import json
 import math
 import random

@@ -1,7 +1,5 @@
 """`BoundedLoads` as a router uses it: exclusions, subsets, margins and limits, all together."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections import Counter

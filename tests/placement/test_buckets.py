@@ -1,7 +1,5 @@
 """AnchorHash and MementoHash: the public contract, and what their papers claim."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 import random

@@ -1,7 +1,5 @@
 """The compiled ring sorts any tokens as the reference does, however unevenly they are spread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The cache of examples/shared_cache gives no stale read, with real servers and three processes."""
 
-from __future__ import annotations
-
 import re
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The spreads "even-zone" and "even-dc"."""
 
-from __future__ import annotations
-
 import pickle
 import random
 from collections import Counter

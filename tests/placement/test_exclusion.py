@@ -1,7 +1,5 @@
 """`exclude` and `allow_fewer`, on every locator."""
 
-from __future__ import annotations
-
 import gc
 import pickle
 import random

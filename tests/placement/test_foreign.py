@@ -1,7 +1,5 @@
 """What other systems give us: integer keys, tokens, replies, and kinds of ketama."""
 
-from __future__ import annotations
-
 import json
 import pickle
 import sys

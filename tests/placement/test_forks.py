@@ -1,7 +1,5 @@
 """A real fork while another thread is at work: the child neither hangs nor sees half a change."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """KetamaRing, NginxRing, EnvoyRing, TokenRing and RedisSlots: what is particular to each."""
 
-from __future__ import annotations
-
 import json
 import random
 import struct

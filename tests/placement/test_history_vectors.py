@@ -1,7 +1,5 @@
 """Rendezvous, AnchorHash and MementoHash are what independent programs made of their formats."""
 
-from __future__ import annotations
-
 import ast
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """JumpHash: what it promises besides the contract of all locators."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 from collections.abc import Callable

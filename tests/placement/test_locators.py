@@ -1,7 +1,5 @@
 """What every locator owes its users, asked of all of them in the same words."""
 
-from __future__ import annotations
-
 import pickle
 import subprocess
 import sys
@@ -317,7 +315,7 @@ def test_altered_bytes_are_refused_or_read(kind: Kind, data: st.DataObject) -> N
     try:
         with patch("ringleader.limits.POINTS_MAX", 2**14):  # one byte can ask for millions
             again = type(locator).from_bytes(resealed(bytes(saved)))
-    except (errors.FormatError, errors.LimitError):
+    except errors.FormatError, errors.LimitError:
         return
     if len(again):
         with suppress(errors.EmptyRingError):

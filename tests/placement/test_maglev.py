@@ -1,7 +1,5 @@
 """Maglev: what it promises besides the contract of all locators."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from typing import Any

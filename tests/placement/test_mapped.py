@@ -1,7 +1,5 @@
 """`save_mapped` and `open_mapped`: the same answers as the ring, and safe replacement of files."""
 
-from __future__ import annotations
-
 import copy
 import gc
 import os

@@ -1,7 +1,5 @@
 """diff and Movement: what moves between two locators."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -3,8 +3,6 @@
 support/moving_service.py has the model and its faults.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """MultiProbe: what it promises besides the contract of all locators."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Keys as data frames hold them; nulls; owners as names and as batches."""
 
-from __future__ import annotations
-
 import sys
 import uuid
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Partitions: the public contract, against Swift's own results, and over long histories."""
 
-from __future__ import annotations
-
 import copy
 import json
 import math

@@ -1,7 +1,5 @@
 """What phases answer, and which keys transfers and drops select. test_moving.py follows them."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """Plans of movements: replayed step by step on a model of who holds what."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections import Counter

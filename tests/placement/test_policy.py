@@ -1,7 +1,5 @@
 """Replica policies through the public doors: HashRing, JumpHash-like placers, ranges, hand-offs."""
 
-from __future__ import annotations
-
 import copy
 import json
 import pickle

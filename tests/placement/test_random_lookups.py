@@ -4,8 +4,6 @@ Nodes without keys are often the first or the last ones, because a kernel's tabl
 The sanitizers run this file, also on free-threaded Python.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

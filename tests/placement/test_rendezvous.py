@@ -1,7 +1,5 @@
 """Rendezvous: the public contract, exact movement, shares by weight, and pymemcache's keys."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 import threading

@@ -1,7 +1,5 @@
 """HashRing: the public contract."""
 
-from __future__ import annotations
-
 import copy
 import enum
 import math

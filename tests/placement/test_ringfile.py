@@ -1,7 +1,5 @@
 """Ring files: TOML for people, or saved bytes."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from functools import partial

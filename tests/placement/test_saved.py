@@ -1,7 +1,5 @@
 """Saved rings: round trips, and every way in which bytes can be wrong."""
 
-from __future__ import annotations
-
 import random
 import struct
 import zlib

@@ -1,7 +1,5 @@
 """Every locator that changes can reach loads what it saved, and gives the same owners."""
 
-from __future__ import annotations
-
 import pickle
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """`set_nodes`: a new list of members is applied in one step, on every locator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Shuffle sharding: the guarantees of a subset, the keys within it, and the report of overlaps."""
 
-from __future__ import annotations
-
 import copy
 import json
 import math

@@ -1,7 +1,5 @@
 """A snapshot gives the answers that its locator gave, whatever happens to the locator later."""
 
-from __future__ import annotations
-
 import copy
 import gc
 import pickle

@@ -1,7 +1,5 @@
 """JumpHash, Maglev and MultiProbe: golden vectors, made by an independent program, and oracles."""
 
-from __future__ import annotations
-
 import ast
 import json
 import random

@@ -1,7 +1,5 @@
 """Values as programs hold them, and errors that say what is true."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 from decimal import Decimal

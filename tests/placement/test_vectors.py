@@ -1,7 +1,5 @@
 """Placement format v1 never changes: golden vectors, made by an independent program."""
 
-from __future__ import annotations
-
 import ast
 import json
 from pathlib import Path

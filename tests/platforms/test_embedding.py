@@ -1,7 +1,5 @@
 """The library works in a program that has changed what belongs to its process."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

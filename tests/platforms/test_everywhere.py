@@ -1,7 +1,5 @@
 """What must work on every platform, Windows too. `.ci/platforms` and the wheels' tests run it."""
 
-from __future__ import annotations
-
 import gc
 import os
 import subprocess

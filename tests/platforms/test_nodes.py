@@ -3,8 +3,6 @@
 Windows runs no nodes. There, NODES_BASE_PORT names a cluster that runs on the Linux around Wine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

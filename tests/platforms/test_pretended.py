@@ -3,8 +3,6 @@
 `.ci/platforms` runs many more tests on the pretended macOS, and runs Windows under Wine.
 """
 
-from __future__ import annotations
-
 import ast
 import errno
 import os

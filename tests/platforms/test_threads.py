@@ -1,8 +1,6 @@
 """Threads look up keys in a locator that another thread changes. Without the GIL, each of them
 holds the table and the names in a way of its own (pyx/tablecell.h)."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor

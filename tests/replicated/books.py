@@ -1,7 +1,5 @@
 """A program with replicated objects that runs with every release, in a process of its own."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

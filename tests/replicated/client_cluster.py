@@ -1,7 +1,5 @@
 """Members with client ports in the test's own process, a raw client, and a faulty proxy."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Runs members of the counter service in the test's own process, through `EmbeddedNode`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager

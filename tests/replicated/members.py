@@ -1,7 +1,5 @@
 """A class to replicate, and members of it that run in the test's own process."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 The processes are forked from a server that has imported everything, so a restart is cheap.
 """
 
-from __future__ import annotations
-
 import logging
 import multiprocessing
 import random

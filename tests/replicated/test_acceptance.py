@@ -1,7 +1,5 @@
 """Members in real processes keep every acknowledged command through kills, upgrades and size."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import time

@@ -1,7 +1,5 @@
 """A command can have a later one run exactly once, and one that raises is undone."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The leader alone runs a method: mistakes stay with their call, and classes can change."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

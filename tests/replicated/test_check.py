@@ -1,7 +1,5 @@
 """`check` finds what makes a class unsafe to replicate, and passes classes that are safe."""
 
-from __future__ import annotations
-
 import logging
 import os
 import random as global_random

@@ -1,7 +1,5 @@
 """The client port takes only calls, and bounds what a slow or faulty client can hold."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """The command line on a cluster of members, and the store beside such a cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

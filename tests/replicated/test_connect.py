@@ -1,7 +1,5 @@
 """Clients that are not members: calls, watches, failover, forks and authentication."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """A mutable class attribute without an annotation may be read, and no change of it is silent."""
 
-from __future__ import annotations
-
 from array import array
 from collections import deque
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """No lost or swapped directory, and no changed argument, takes a counter from 115 back to 15."""
 
-from __future__ import annotations
-
 import shutil
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the runtime does with a replica whose service says that it has diverged."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

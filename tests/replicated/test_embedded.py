@@ -1,7 +1,5 @@
 """Members inside a program: starting, stopping, joining, replacing, removing and refetching."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import gc

@@ -1,7 +1,5 @@
 """Clusters of members keep the promises of calls through failures, upgrades and divergence."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Threads that call in a loop share log entries, and none waits long for the others."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from concurrent.futures import ThreadPoolExecutor

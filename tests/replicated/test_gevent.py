@@ -1,7 +1,5 @@
 """A client works where gevent has turned threads into greenlets, as under `gunicorn -k gevent`."""
 
-from __future__ import annotations
-
 import importlib.util
 import inspect
 import subprocess

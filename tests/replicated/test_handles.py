@@ -1,7 +1,5 @@
 """Handles, watches, tasks and the life cycle of a member, on a temporary cluster of one."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import gc

@@ -1,7 +1,5 @@
 """Ctrl-C reaches the program wherever it comes in a call, and the member goes on."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Callable, Iterator

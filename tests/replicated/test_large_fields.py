@@ -1,7 +1,5 @@
 """A large plain field works and is named in the status, and a restart makes it a `Table`."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A follower that the quorum does not need gets its entries in batches, and misses none."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A task that awaits a call behaves as if it awaited a future of asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import math

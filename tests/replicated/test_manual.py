@@ -1,7 +1,5 @@
 """The pages about replicated objects are true: their programs run, and print what they show."""
 
-from __future__ import annotations
-
 import doctest
 import os
 import re

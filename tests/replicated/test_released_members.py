@@ -1,7 +1,5 @@
 """Programs, directories and clients of the last release go through a rolling upgrade under load."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

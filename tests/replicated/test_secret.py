@@ -1,7 +1,5 @@
 """Without the cluster's secret nobody gets in, and the secret can be rotated."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac

@@ -1,7 +1,5 @@
 """The arguments of `replicate` are checked before anything is changed on disk."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A call that stops each leader still ends, and there is a way out of one that kills them."""
 
-from __future__ import annotations
-
 import ctypes
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The files of deploy/ fit their schemas and each other. cluster/test_containers.py runs them."""
 
-from __future__ import annotations
-
 import json
 import re
 from importlib import resources

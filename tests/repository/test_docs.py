@@ -1,7 +1,5 @@
 """The pages are true: their Python runs, their tables are the code's, their names are there."""
 
-from __future__ import annotations
-
 import ast
 import doctest
 import re

@@ -1,7 +1,5 @@
 """The examples in docstrings run, and print what the docstring shows."""
 
-from __future__ import annotations
-
 import doctest
 import importlib
 import re

@@ -1,7 +1,5 @@
 """Every injected bug still applies to the source, and the harness injects what it is given."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import re
@@ -57,7 +55,7 @@ def test_a_text_must_occur_once(old: str, said: str) -> None:
 
 
 #: This change gives a module the attribute `IS_CHANGED`.
-_MARK = ("import annotations\n", "import annotations\nIS_CHANGED = True\n")
+_MARK = ("\nfrom collections.abc ", "\nIS_CHANGED = True\nfrom collections.abc ")
 
 
 def test_only_a_changed_module_and_its_importers_are_copied() -> None:

@@ -4,8 +4,6 @@ and kernels <- consensus.
 Read from the sources, so that a shortcut fails here before it becomes a habit.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import sys

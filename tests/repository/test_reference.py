@@ -3,8 +3,6 @@
 tests/repository/test_docs.py checks that its pages are up to date, and that their links resolve.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import pkgutil

@@ -4,8 +4,6 @@
 replaces one of them by a fourth. It needs twelve free ports, and prints what it saw as JSON.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

@@ -1,7 +1,5 @@
 """Nodes at new addresses, copies of their directories, `readdress` and `fork`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Initial nodes without data create a cluster only if none of them has a sign of an earlier one."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import replace

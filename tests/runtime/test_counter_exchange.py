@@ -23,7 +23,7 @@ STORED = Path(__file__).parents[1] / "vectors" / "counters-1.json"
 class Node:
     """A node with a real file of counters, whose connections and clocks the test controls."""
 
-    def __init__(self, world: "World", name: str, disk: bytes = b"") -> None:
+    def __init__(self, world: World, name: str, disk: bytes = b"") -> None:
         self.world, self.name = world, name
         self.disk = SimpleNamespace(id=(disk or name.encode()) * 16, state=disks.MEMBER)
         self.directory = world.folder / self.disk.id.hex()
@@ -69,12 +69,12 @@ class Node:
         self.doubts.append(peer)
         return not self.is_full
 
-    def hello(self, to: "Node") -> Hello:
+    def hello(self, to: Node) -> Hello:
         about = About(disk=self.disk.id, state=self.disk.state)
         numbers = None if self.is_old else self.exchange.for_hello(to.name)
         return Hello(1, "c", "raft", self.name, to.name, 1, 0, bytes(16), about, numbers)
 
-    def meet(self, other: "Node") -> None:
+    def meet(self, other: Node) -> None:
         pairs = (self, other.hello(self)), (other, self.hello(other))
         for node, hello in pairs:
             node.links.add(hello.name)

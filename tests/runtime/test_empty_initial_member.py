@@ -1,7 +1,5 @@
 """What a founder with an empty directory begins, by what it has heard.  There is no network."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import re

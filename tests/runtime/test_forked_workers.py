@@ -1,7 +1,5 @@
 """A forked worker keeps neither the lock of its parent's log nor its ports."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """How much log a node keeps in memory for lagging replicas."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from ringleader.limits import CATCH_UP_BYTES

@@ -1,7 +1,5 @@
 """Which writes a leader refuses when its own node, another voter or a database is full."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Names that resolve late or wrongly, advertised ports, and listening on both address families."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """The runtime hosts a service that it has never heard of, and refuses services that do not fit."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """When a node takes snapshots: for the log's size, the time of a restart, room, and on request."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from types import SimpleNamespace

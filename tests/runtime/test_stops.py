@@ -1,7 +1,5 @@
 """A stop leaves no connection open, in whichever iteration of the event loop it comes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

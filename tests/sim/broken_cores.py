@@ -1,7 +1,5 @@
 """Raft cores with a bug, for the tests of how the simulator reports and shrinks a failure."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from support.injection import changes_in, file_of, load

@@ -1,7 +1,5 @@
 """Nodes that do what a test says, watched by a checker: for the tests of the checkers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 

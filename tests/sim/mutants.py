@@ -9,8 +9,6 @@ tests/support/mutants.py says what a mutant is.
     python tests/sim/mutants.py --report        writes tests/sim/KNOWN_BUGS.md from what was found
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from pathlib import Path

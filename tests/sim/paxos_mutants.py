@@ -1,7 +1,5 @@
 """Known bugs of Multi-Paxos, injected one by one; see mutation.py, and mutants.py to run them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sim.mutation import (

@@ -1,7 +1,5 @@
 """Virtual time: order, cancelling, and clocks that drift."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The cluster: nodes live, die and come back; what fails is seen."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """The measuring code measures what it says: its arithmetic, and the worlds that it measures in."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """The simulated disk: what survives a crash is what `storage.files` promises, and no more."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """`simulate` finds machines that differ between processes, or says why it could not look."""
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Each invariant fires: the checker is fed transitions that no correct node makes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

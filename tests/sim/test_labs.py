@@ -5,8 +5,6 @@ log compaction; and linearizability of a key-value store with 15 clients (lab 4)
 their bounds are theirs, time is virtual, and after each step every invariant is checked.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A Multi-Paxos promise may wait for the disk while its node goes on."""
 
-from __future__ import annotations
-
 from ringleader.consensus.message import Message
 from ringleader.consensus.paxos.config import Config
 from ringleader.consensus.paxos.messages import Learn

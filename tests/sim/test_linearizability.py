@@ -1,7 +1,5 @@
 """The linearizability checker: histories known to be good or bad, and brute force."""
 
-from __future__ import annotations
-
 import random
 from itertools import permutations
 from typing import Any

@@ -1,8 +1,6 @@
 """Every known bug of both tables is caught, and not by accident: the same seed passes without
 it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

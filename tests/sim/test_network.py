@@ -1,7 +1,5 @@
 """The simulated network: latencies and faults are what the profile says, and runs repeat."""
 
-from __future__ import annotations
-
 import hashlib
 from random import Random
 from statistics import mean, quantiles

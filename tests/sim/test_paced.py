@@ -1,7 +1,5 @@
 """The simulator's pacer treats a cut as the node's pacer does."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

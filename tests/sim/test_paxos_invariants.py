@@ -1,7 +1,5 @@
 """Each invariant of Multi-Paxos fires: its checker is fed what no correct node does."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

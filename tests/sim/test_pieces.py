@@ -1,7 +1,5 @@
 """Drivers that work in slices keep all invariants, and bugs in that work are found."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

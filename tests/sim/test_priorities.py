@@ -1,7 +1,5 @@
 """Leader priority under faults: nothing breaks, and once all is well the preferred node leads."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

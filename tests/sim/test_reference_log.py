@@ -1,7 +1,5 @@
 """The compiled core, log and quorums against the plain Python: the same run, to the byte."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

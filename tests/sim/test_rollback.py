@@ -1,7 +1,5 @@
 """Groups keep all invariants while the disks of their followers are reverted to older images."""
 
-from __future__ import annotations
-
 import pytest
 from support.scale import seeds
 

@@ -1,7 +1,5 @@
 """One seed is one run; many seeds; shrinking; the command line."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Short runs of both cores with all faults."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import pytest

@@ -3,8 +3,6 @@
 RINGLEADER_REWRITE=1 writes what the commands print now into the files; read the difference.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A user's own state machine under the simulator: sound ones pass, each mistake is found."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """`simulate` calls `cut`, `restoring` and `applying`, and finds the mistakes in each."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

@@ -27,7 +27,7 @@ def tiny(tmp_path: Path) -> Iterator[Path]:
     mount = ["mount", "-t", "tmpfs", "-o", "size=1m", "ringleader", str(tmp_path)]
     try:
         subprocess.run(mount, check=True, capture_output=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip(NEEDS_ROOT)
     yield tmp_path
     subprocess.run(["umount", "--lazy", str(tmp_path)], check=True)

@@ -4,8 +4,6 @@ What was acknowledged is there afterwards; what was not is there in order, or no
 spoiled bytes are refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace

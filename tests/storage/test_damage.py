@@ -3,8 +3,6 @@
 Damage is refused and changes no file. A torn write is cut off and logged. `examine.verify` agrees.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A real directory: what is synced is there, one process has it, and what fails says so."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Dropping a group from a shared log, and a new group under its number."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 from random import Random

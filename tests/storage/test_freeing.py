@@ -1,7 +1,5 @@
 """The blocks of a large file are freed off the caller's thread, once nobody reads it."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

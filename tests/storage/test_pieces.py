@@ -1,7 +1,5 @@
 """Recovery reads segments in pieces. Their size changes neither its result nor its errors."""
 
-from __future__ import annotations
-
 import pytest
 
 from ringleader.consensus.log import Block

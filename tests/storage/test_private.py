@@ -1,7 +1,5 @@
 """What storage keeps is for its owner alone."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The log that several groups share: group commit, whose records are whose, what keeps segments."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The record log of one group: what is written is read, whatever is cut off, flipped or added."""
 
-from __future__ import annotations
-
 import pickle
 import re
 from collections.abc import Callable

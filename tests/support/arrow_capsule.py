@@ -4,8 +4,6 @@ Libraries only export arrays that keep the rules; this one exports what it is to
 are exactly as long as given, so that a sanitizer sees every byte read beyond.
 """
 
-from __future__ import annotations
-
 import ctypes
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Authorities and certificates for tests, made by the openssl command."""
 
-from __future__ import annotations
-
 import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes settings as a cluster file, so that tests can read them again."""
 
-from __future__ import annotations
-
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import _changed, _lines, rows, settings_lines
 

@@ -3,8 +3,6 @@
 Raft's are in raft_group.py, Multi-Paxos' in paxos_group.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar
 

@@ -7,8 +7,6 @@ behind it.  (The simulator does the same with the real log on a simulated disk, 
 larger.)  Messages are lost, repeated and overtaken.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from random import Random
 from typing import Any

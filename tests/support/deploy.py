@@ -1,7 +1,5 @@
 """Reads the files of deploy/."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What the tests of the drop-ins for uhashring, hashring and tooz share."""
 
-from __future__ import annotations
-
 import copy
 import importlib
 import inspect

@@ -6,7 +6,6 @@ code in place. If it is a file, named relative to the package, `load` imports a 
 also works for compiled modules and for the code outside functions.
 """
 
-from __future__ import annotations
 import __future__
 
 import ast

@@ -14,8 +14,6 @@ is rotl(x, 64 * 32) ^ rotl(x, 64 * 17) ^ rotl(x, 64 * 56) = x ^ x ^ x = x, and p
 p * p^2 * p^4 * p^8 * p^16 * p^32.
 """
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

@@ -1,7 +1,5 @@
 """Three nodes from `ringleader up`, on any platform that runs nodes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """One locator for each way in which a snapshot can hash a key and find its owner."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Real memcached servers on 127.0.0.1, for tests and benchmarks."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

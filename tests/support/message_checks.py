@@ -1,7 +1,5 @@
 """What is asked of the messages of every core: shared by the tests of Raft's and Multi-Paxos'."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 from collections.abc import Callable, Iterable, Mapping

@@ -6,8 +6,6 @@ older version than a write that was acknowledged before. Each rule of the guide 
 test can plant a bug by overriding it.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import suppress

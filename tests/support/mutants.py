@@ -11,8 +11,6 @@ The seeds are recorded in a JSON file beside that file. If a seed no longer catc
 soak tries others, from 1 on, and fails only if none does. `--search` saves later soaks that time.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

@@ -1,8 +1,6 @@
 """Three routers and their shards in one process, for tests: time and messages pass when the test
 says so."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Replicas of objects that share a log without consensus, and the classes that tests give them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Any, Self

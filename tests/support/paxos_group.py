@@ -1,7 +1,5 @@
 """Multi-Paxos cores for tests, alone and in groups; see core_group.py."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

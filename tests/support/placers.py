@@ -1,7 +1,5 @@
 """Gives the tests of every placer both implementations behind the same few functions."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Sequence
 from types import ModuleType

@@ -1,7 +1,5 @@
 """Raft cores for tests, alone and in groups; see core_group.py."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Makes random commands on lists, sets, sorted sets, streams and bits, valid and invalid."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

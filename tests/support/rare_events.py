@@ -4,8 +4,6 @@ Any change of timing changes all runs, so a test that needs an event names the s
 try. It fails only if none of them has the event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 

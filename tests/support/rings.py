@@ -1,7 +1,5 @@
 """Tables of rings in either implementation. `module` is that implementation's kernel `ring`."""
 
-from __future__ import annotations
-
 import importlib
 from types import ModuleType
 from typing import Any

@@ -5,8 +5,6 @@ Files and tests that the command names run again. The run fails while a test's l
 failure, or if a test has failed and then passed on the same commit.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """What tests of the store share: a store that is driven by commands, and a real Redis."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import time

@@ -14,8 +14,6 @@ With `-m`, that expression alone selects. Without it, a folder runs its daily te
 test that the command names runs whole.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A `NodeGroup` with three shards, whose nodes coordinate and recover transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from itertools import count

@@ -60,8 +60,6 @@ What is printed:
     1: read x at 5, placed, rejects (a message), error (of a command)
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any

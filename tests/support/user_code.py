@@ -1,7 +1,5 @@
 """The files of docs/reference/compiled.md, and a way to run Python beside them as a user would."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

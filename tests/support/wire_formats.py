@@ -3,8 +3,6 @@
 vectors/wire.json records these descriptions, and test_wire_formats.py compares them with the code.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from itertools import count

@@ -1,7 +1,5 @@
 """The public types, as a user's type checker sees them.  Checked by mypy --strict, and run."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from random import Random

@@ -1,7 +1,5 @@
 """Print a digest of what each hash and locator gives for fixed keys, to compare two platforms."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import Callable, Iterator

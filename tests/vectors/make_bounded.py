@@ -4,8 +4,6 @@ Made without ringleader: hashes come from the package xxhash, the ring from a so
 bisect, capacities from fractions.
 """
 
-from __future__ import annotations
-
 import bisect
 import json
 import math

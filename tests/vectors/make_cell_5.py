@@ -5,8 +5,6 @@ Later releases must open these bytes, so the file is never made again.
     PYTHONPATH=tests python tests/vectors/make_cell_5.py
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

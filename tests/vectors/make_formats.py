@@ -8,8 +8,6 @@ libmemcached, by ctypes.  Keys are made here by `keys(seed, count)`, alike in th
 (Debian packages nginx and libmemcached11; written with 1.22.1 and 1.1.4.)
 """
 
-from __future__ import annotations
-
 import argparse
 import ctypes
 import json

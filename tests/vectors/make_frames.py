@@ -4,8 +4,6 @@ Made without ringleader and msgspec: bytes from struct, msgpack from its specifi
 from its bit-by-bit definition, kinds and fields from docs/formats/wire.md.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from pathlib import Path

@@ -5,8 +5,6 @@ simpler form, in which the working set of each moment is remembered as a list; M
 hash from their papers' pseudocode; the winner of rendezvous hashing is checked with 60 digits.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import struct

@@ -7,8 +7,6 @@ twemproxy runs in front of servers of this script, which answer each GET with th
 (Debian packages nutcracker and libmemcached11; written with 0.5.0 and 1.1.4 on x86-64.)
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import socket

@@ -7,8 +7,6 @@ is the other part of level 10, is recorded in wire.json and frames.json.
     python tests/vectors/make_level_10.py
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

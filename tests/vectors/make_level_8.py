@@ -5,8 +5,6 @@ Later releases must read these bytes, so the file is never made again.
     python tests/vectors/make_level_8.py
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

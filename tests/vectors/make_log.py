@@ -3,8 +3,6 @@
 Made without ringleader: bytes from struct, the CRC32C from its bit-by-bit definition.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from itertools import accumulate

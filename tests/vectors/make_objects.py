@@ -7,8 +7,6 @@ so give a new format a new name.
     PYTHONPATH=tests python tests/vectors/make_objects.py
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

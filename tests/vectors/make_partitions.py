@@ -5,8 +5,6 @@ depends on: `pip install --no-deps swift`, then six, eventlet, PyECLib, xattr, P
 requests, netifaces, lxml).  For each step of each scenario: balance, dispersion, replicas moved.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

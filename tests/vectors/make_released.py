@@ -6,8 +6,6 @@
 Run it for a new release only, with the source of that release: what stands in the file is promised.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import pickle

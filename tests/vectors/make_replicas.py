@@ -9,8 +9,6 @@ over twice before its datacenter's last rack is met: the server never repeats on
 Run: python make_replicas.py (needs cassandra-driver)
 """
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

@@ -4,8 +4,6 @@ Made without ringleader: hashes come from the packages xxhash and mmh3, the ring
 and bisect, the saved bytes from struct, the CRC32C from its bit-by-bit definition.
 """
 
-from __future__ import annotations
-
 import bisect
 import json
 import struct

@@ -3,8 +3,6 @@
 Hashes come from the package xxhash, and times from the logarithm of the standard library.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

@@ -5,8 +5,6 @@ jump-consistent-hash (Python's floats where it is not installed), Maglev's table
 pseudocode in plain lists, multi-probe distances from big integers.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Callable

@@ -6,8 +6,6 @@ these bytes, so the files are never made again.
     PYTHONPATH=tests python tests/vectors/make_transactions.py
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -3,8 +3,6 @@
 PYTHONPATH=tests python tests/vectors/make_wire.py
 """
 
-from __future__ import annotations
-
 import json
 
 from support.wire_formats import ROOTS, VECTORS, encode, recorded, samples, schema

@@ -1,7 +1,5 @@
 """etcd as a contestant."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from contextlib import closing, suppress

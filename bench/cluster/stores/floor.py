@@ -1,7 +1,5 @@
 """The least that one durable write costs on this machine, as a contestant."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """ringleader as a contestant: its store, and its lock service."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from pathlib import Path

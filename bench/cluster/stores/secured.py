@@ -3,8 +3,6 @@
 Their loads leave the handshakes and the logins out of the CPU time.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

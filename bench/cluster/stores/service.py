@@ -1,7 +1,5 @@
 """What the suites ask of a contestant."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable
 from pathlib import Path

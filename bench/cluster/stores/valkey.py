@@ -1,7 +1,5 @@
 """Valkey as a contestant: the closest rival, because it speaks the same protocol."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import time

@@ -1,7 +1,5 @@
 """ZooKeeper as a contestant."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Sequence

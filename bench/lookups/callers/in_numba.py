@@ -1,7 +1,5 @@
 """Loops in numba that find the owner of one key at a time. Import this only if numba is there."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

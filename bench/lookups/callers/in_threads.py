@@ -6,8 +6,6 @@ last one's end, and a checksum of the answers. Threads that do not really run at
 therefore count as slow.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The places of keys on a custom ring in plain Python: hashlib, integers and bisect."""
 
-from __future__ import annotations
-
 import sys
 import zlib
 from bisect import bisect_left, bisect_right

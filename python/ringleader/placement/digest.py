@@ -154,7 +154,7 @@ def _algorithm(name: str) -> tuple[str, int, int]:
     if name not in _COMPILED:
         try:
             empty = hashlib.new(name, usedforsecurity=False)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             known = sorted({*_COMPILED, *hashlib.algorithms_available})
             raise SettingError(
                 f"the digest {name!r} is not one of {', '.join(known)}{nearest(name, known)}"

@@ -5,8 +5,6 @@ keeps a file in its directory.  So tests of what runs nodes need none.
 FAKE_NODE_FAILS names nodes that end at once, FAKE_NODE_STUBBORN those that ignore SIGTERM.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import types

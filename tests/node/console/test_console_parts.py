@@ -1,7 +1,5 @@
 """The console without a browser or sockets.  tests/cluster/test_console.py has both."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """The console's history, events and figures, without a browser or sockets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any

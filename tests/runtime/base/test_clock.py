@@ -1,7 +1,5 @@
 """Ticks by elapsed time, and a wall clock that does not jump."""
 
-from __future__ import annotations
-
 import pytest
 
 from ringleader.runtime.base.clock import NodeClock

@@ -1,7 +1,5 @@
 """Replies: their bytes as hiredis reads them, and their way between nodes."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

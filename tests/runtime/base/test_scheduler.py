@@ -1,7 +1,5 @@
 """The node's queue of jobs, on a clock that only the jobs advance."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

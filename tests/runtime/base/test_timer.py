@@ -1,7 +1,5 @@
 """A node's timer sleeps until a tick or a job is due, and runs jobs together."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

@@ -3,8 +3,6 @@
 `test_settings.py` runs this in a process of its own, because it replaces a module.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 import tomllib

@@ -1,7 +1,5 @@
 """The cluster file: what is right reads the same again; what is wrong is named, with what to do."""
 
-from __future__ import annotations
-
 import copy
 import os
 import re

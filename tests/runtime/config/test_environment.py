@@ -1,7 +1,5 @@
 """The environment variables of a node: their translation, and the errors that name them."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Layouts: the same everywhere, even, spread as asked, and not shaken by one node more."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from itertools import pairwise

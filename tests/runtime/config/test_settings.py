@@ -1,7 +1,5 @@
 """Every key of the cluster file changes something: it arrives, and somebody outside reads it."""
 
-from __future__ import annotations
-
 import ast
 import copy
 import subprocess

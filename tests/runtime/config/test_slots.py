@@ -1,7 +1,5 @@
 """Slots of keys, and shards of slots."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

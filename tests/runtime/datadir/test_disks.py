@@ -1,8 +1,6 @@
 """Whose disk is whose: what nodes tell each other of it, and that no lost disk is taken for a new
 one, whatever comes when."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

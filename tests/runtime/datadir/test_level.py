@@ -1,7 +1,5 @@
 """The level in force: what a directory says of it, when it may rise, and who refuses whom."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A batch takes effect only directly after the one that its leader proposed before it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

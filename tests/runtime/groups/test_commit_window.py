@@ -1,7 +1,5 @@
 """The bytes in flight follow a disk's bandwidth, and not its latency."""
 
-from __future__ import annotations
-
 import pytest
 
 from ringleader.limits import OVERLOAD_TARGET_S, SHARD_LIGHT_BYTES

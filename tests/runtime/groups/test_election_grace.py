@@ -1,7 +1,5 @@
 """Stalls and busy disks cost no leader, and failures still do."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

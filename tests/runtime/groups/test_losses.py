@@ -1,7 +1,5 @@
 """A leader logs a follower's lost entries, and tells that follower."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A write waits while its shard applies earlier ones, and fails on time if that has stopped."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

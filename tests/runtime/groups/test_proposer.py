@@ -1,7 +1,5 @@
 """The replicas of a node propose together, and no command waits long for another shard."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

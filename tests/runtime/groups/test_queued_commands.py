@@ -1,7 +1,5 @@
 """What a replica accepts into its queue."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from ringleader.runtime.groups.replica import Replica

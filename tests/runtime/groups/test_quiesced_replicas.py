@@ -1,7 +1,5 @@
 """Clients cannot tell that a shard is quiesced."""
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """The table of client sessions keeps its rules."""
 
-from __future__ import annotations
-
 import pytest
 
 from ringleader.limits import SESSION_RESULTS_MAX

@@ -1,7 +1,5 @@
 """A leader begins no work for a client that has given up, and refuses an overload early."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import Any
 

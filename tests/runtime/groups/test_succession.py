@@ -1,7 +1,5 @@
 """A leader's successor campaigns soon after the election timeout, and never before it."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A survivor that takes its group over keeps all that it has accepted, and commits alone."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

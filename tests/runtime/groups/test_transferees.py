@@ -1,7 +1,5 @@
 """Who gets the leads of a node that is stopped."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

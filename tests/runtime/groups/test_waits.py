@@ -1,7 +1,5 @@
 """Every command is answered, also if a fault is never healed."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The admin key changes on request and with each removal, and former keys stop working."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock

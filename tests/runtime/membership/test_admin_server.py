@@ -1,7 +1,5 @@
 """Damaged requests of visitors that have a key, and damaged answers to a newcomer."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Iterator

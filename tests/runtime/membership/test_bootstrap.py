@@ -1,7 +1,5 @@
 """The first map, the settings that follow from a map, and the file that keeps it."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 import shutil

@@ -1,7 +1,5 @@
 """What the coordinator makes of replicas that fail or fall behind, on real cores."""
 
-from __future__ import annotations
-
 import pytest
 from runtime.membership.agents import World
 

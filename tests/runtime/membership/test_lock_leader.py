@@ -1,7 +1,5 @@
 """Without a preference, the lock service is led by the replica that is nearest to a majority."""
 
-from __future__ import annotations
-
 import pytest
 
 from ringleader.limits import CELL_GROUP

@@ -1,7 +1,5 @@
 """The plan of a forced recovery chooses the best survivor, and waits for the sessions of locks."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The throttle of moves, between real cores and on a counted clock."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The findings of one failure are merged into one problem, and no finding is lost."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

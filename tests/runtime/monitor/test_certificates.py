@@ -1,7 +1,5 @@
 """Certificates that cannot do a node's work are refused before it starts."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """How databases appear in the status, the probes, the metrics and the console's overview."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

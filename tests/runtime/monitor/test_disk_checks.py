@@ -1,7 +1,5 @@
 """Damaged snapshots and a disk that hangs are found while nothing is written."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -1,7 +1,5 @@
 """The port of metrics, health and status; what a node counts; what it logs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

@@ -1,7 +1,5 @@
 """The parser of HTTP requests: what it accepts, what it refuses, and damaged input."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Each change of leader is logged once, with its reason."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

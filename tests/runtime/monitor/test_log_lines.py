@@ -1,7 +1,5 @@
 """How a line of the log is written."""
 
-from __future__ import annotations
-
 import io
 import json
 

@@ -1,7 +1,5 @@
 """What `ringleader status`, /ready and /health make of a node's troubles."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from typing import Any

@@ -1,7 +1,5 @@
 """Slow turns are counted and explained.  The alarm is real, the clocks are not."""
 
-from __future__ import annotations
-
 import signal
 import time
 from types import SimpleNamespace

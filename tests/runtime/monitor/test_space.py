@@ -1,7 +1,5 @@
 """A disk that fills up, and is emptied again."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from structlog.testing import CapturingLogger

@@ -1,7 +1,5 @@
 """Health as a function of the nodes' states, and what each probe makes of it."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Frames between nodes: every value there and back in any pieces, and nothing else gets through."""
 
-from __future__ import annotations
-
 import json
 import mmap
 import re

@@ -1,7 +1,5 @@
 """Responses that wait for a link keep each client's order, and share the link's bytes."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

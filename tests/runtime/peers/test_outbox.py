@@ -1,7 +1,5 @@
 """An outbox keeps small flows moving on a thin link, fills a fast one, and loses nothing."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The outcomes of calls, while a burst of responses waits for its turn."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 

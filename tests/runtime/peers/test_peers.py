@@ -1,7 +1,5 @@
 """Nodes that talk over real sockets: what arrives, what is refused, and what is left behind."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import random

@@ -1,7 +1,5 @@
 """A node relays only between members, within bounds, and vouches only for those who proved it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """READONLY reads at a node without a replica: "c" is far from the leader "a", and near to "b"."""
 
-from __future__ import annotations
-
 import struct
 from random import Random
 

@@ -1,7 +1,5 @@
 """A pipeline of writes without an id is forwarded as one request, and ends as its writes would."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

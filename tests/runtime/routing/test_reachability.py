@@ -1,7 +1,5 @@
 """When a node counts as cut off: never in an election, and soon without a majority."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

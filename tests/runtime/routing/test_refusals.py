@@ -1,7 +1,5 @@
 """The kinds of the router's errors, as a service sees them."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

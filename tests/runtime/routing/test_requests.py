@@ -1,7 +1,5 @@
 """A write with a request id takes effect once, and is answered although its leader is lost."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Where commands are executed, and what becomes of them when leaders are lost."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from types import SimpleNamespace

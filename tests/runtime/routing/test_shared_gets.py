@@ -1,7 +1,5 @@
 """The GETs of several connections at "b" travel to the leader "a" in one request."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

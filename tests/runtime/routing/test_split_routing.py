@@ -1,7 +1,5 @@
 """What clients see while a shard is split: sessions, routers and replicas, each at its own pace."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable
 from functools import partial

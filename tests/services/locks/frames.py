@@ -1,7 +1,5 @@
 """ZooKeeper's requests as bytes, each without its length and xid; and random ones."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """A cell of one replica and its clients, without sockets, consensus or a real clock."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from random import Random

@@ -1,7 +1,5 @@
 """Long work of the cell comes in slices, with the same result."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Connecting: sessions, read-only mode, the password, and four-letter words."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Stalls, elections and restarts extend sessions and lock-delays by their own length only."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """A follower of the lock service waits for nothing while it has clients."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

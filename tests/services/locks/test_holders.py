@@ -1,7 +1,5 @@
 """Sequencers and lock-delay."""
 
-from __future__ import annotations
-
 import pytest
 from services.locks import frames as f
 from services.locks.lone import Client, Lone

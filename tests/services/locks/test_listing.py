@@ -1,7 +1,5 @@
 """The list of locks for people: whom it shows, and that it works in short steps."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from services.locks.lone import Lone

@@ -1,7 +1,5 @@
 """The `[locks]` table, and the nodes that it puts the lock service on."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

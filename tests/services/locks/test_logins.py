@@ -1,7 +1,5 @@
 """The identity of the cluster's password, and connections that never show it."""
 
-from __future__ import annotations
-
 import pytest
 from services.locks import frames as f
 from services.locks.lone import Client, Lone

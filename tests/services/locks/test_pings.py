@@ -1,7 +1,5 @@
 """When pings are answered, and when a connection without a confirmed heartbeat is closed."""
 
-from __future__ import annotations
-
 import pytest
 from services.locks import frames as f
 from services.locks.lone import Client, Lone

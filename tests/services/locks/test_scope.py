@@ -1,7 +1,5 @@
 """The cluster's users in the lock service: each is confined to its subtrees."""
 
-from __future__ import annotations
-
 from services.locks import frames as f
 from services.locks.lone import Client, Lone
 

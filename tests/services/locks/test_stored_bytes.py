@@ -1,7 +1,5 @@
 """Stored bytes open.  Damaged ones raise `FormatError`, or do no harm later."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from pathlib import Path

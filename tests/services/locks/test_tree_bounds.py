@@ -1,7 +1,5 @@
 """Beyond a bound a request is refused, nothing changes, and the others go on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Watches and cached subtrees count against `limits.clients_bytes_max`."""
 
-from __future__ import annotations
-
 import tracemalloc
 from types import SimpleNamespace
 

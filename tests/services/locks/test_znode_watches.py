@@ -1,7 +1,5 @@
 """Which change fires which watch."""
 
-from __future__ import annotations
-
 import pytest
 from services.locks import frames as f
 from services.locks.lone import Client, Lone

@@ -1,7 +1,5 @@
 """The tree as clients see it: kinds of znodes, multi, ACLs and quotas."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

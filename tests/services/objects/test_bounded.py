@@ -1,7 +1,5 @@
 """Only a method that can neither wait nor loop may run on the thread that drives consensus."""
 
-from __future__ import annotations
-
 import functools
 import time
 from collections.abc import Sequence

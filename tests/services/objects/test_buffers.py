@@ -1,7 +1,5 @@
 """A batch that buffers the items of its tables gives the results and the state of plain Python."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import threading

@@ -1,7 +1,5 @@
 """Decoded values belong to one call at a time, go with their rows, and keep within their limit."""
 
-from __future__ import annotations
-
 import gc
 import threading
 import time

@@ -1,7 +1,5 @@
 """A caller's commands apply once and in order, whatever happens to its requests."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass, field
 from random import Random

@@ -1,7 +1,5 @@
 """Containers keep their keys and values through each change of a class that the manual allows."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import field, make_dataclass
 from datetime import datetime

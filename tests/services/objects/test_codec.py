@@ -1,7 +1,5 @@
 """Every supported value is loaded as it was stored, and a class may only add to its stored form."""
 
-from __future__ import annotations
-
 import enum
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Mapping, Sequence

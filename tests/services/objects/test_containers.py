@@ -1,7 +1,5 @@
 """`Table`, `TableSet` and `TableQueue` behave the same at every size, in an object or not."""
 
-from __future__ import annotations
-
 import copy
 import operator
 import pickle

@@ -1,7 +1,5 @@
 """An atomic command that another method calls is undone like a savepoint of a database."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import traceback

@@ -3,8 +3,6 @@
 The reference is a plain instance, which knows nothing of rows, pages or tracking.
 """
 
-from __future__ import annotations
-
 import bisect
 import contextlib
 import copy

@@ -1,7 +1,5 @@
 """The machine applies calls, claims, checkpoints and upgrades alike on every replica."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Snapshots show one index, formats keep their bytes, and decoders withstand any input."""
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """An ordinary method gives the result and the state of plain Python at every size, in one run."""
 
-from __future__ import annotations
-
 import bisect
 import copy
 import csv

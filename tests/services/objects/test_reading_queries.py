@@ -1,7 +1,5 @@
 """A query that only reads is spared the comparison, and no other method is taken for one."""
 
-from __future__ import annotations
-
 import enum
 import functools
 from collections import defaultdict, deque

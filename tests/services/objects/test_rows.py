@@ -1,7 +1,5 @@
 """The stored form of changes stays readable, needs no class, and survives damage."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import zlib

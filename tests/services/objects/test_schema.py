@@ -1,7 +1,5 @@
 """Classes that cannot be replicated safely are refused, and arguments are checked early."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict, deque

@@ -1,7 +1,5 @@
 """Savepoints over a plain dict that is used by keys are exact, and cost only those items."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Pauses before a split, and a split that meets a prepared transaction nevertheless."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

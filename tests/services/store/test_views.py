@@ -1,7 +1,5 @@
 """Cluster clients are sent only to nodes that they can reach."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import NonCallableMock
 

@@ -1,7 +1,5 @@
 """A write waits only for its own shard or database, whatever other databases wait for."""
 
-from __future__ import annotations
-
 import pytest
 from sim.scenarios.backpressure_mutants import MUTANTS, TABLE, settings
 from support.scale import seeds

@@ -1,7 +1,5 @@
 """No reader of a simulated node waits for another's reading speed, or fails because of a burst."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 from random import Random

@@ -1,7 +1,5 @@
 """Runs scripts in a sandbox without a store."""
 
-from __future__ import annotations
-
 import pytest
 
 from ringleader import kernels, limits

@@ -1,7 +1,5 @@
 """cjson and cmsgpack on random input beside a real Redis, and on the longest input."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Iterator

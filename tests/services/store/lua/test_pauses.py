@@ -1,7 +1,5 @@
 """Scripts pause, call and are stopped anywhere. No test here depends on the machine's speed."""
 
-from __future__ import annotations
-
 import gc
 import random
 import threading

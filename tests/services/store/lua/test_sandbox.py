@@ -1,7 +1,5 @@
 """The Lua sandbox: its replies beside a real Redis, its walls, and its limits."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

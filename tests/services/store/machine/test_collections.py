@@ -1,7 +1,5 @@
 """Lists, sets, sorted sets and streams in snapshots, splits and backups, and when they are long."""
 
-from __future__ import annotations
-
 import math
 import tracemalloc
 from random import Random

@@ -1,7 +1,5 @@
 """A pop whose delivery is not confirmed is undone exactly, also on a replica from a snapshot."""
 
-from __future__ import annotations
-
 import pytest
 
 from ringleader.consensus.ready import BytesSource

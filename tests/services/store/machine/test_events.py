@@ -1,7 +1,5 @@
 """A store's keyspace events are those of a real Redis, and change nothing in the store."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

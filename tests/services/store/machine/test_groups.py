@@ -1,7 +1,5 @@
 """Consumer groups: their times, counters, stored form and steps. Redis checks the other replies."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import Raw, msgpack
 from services.store.machine.test_collections import framed, needs_speed, plain, read, written

@@ -1,7 +1,5 @@
 """Commands and reads wait for the locks of transactions across shards, and nothing else does."""
 
-from __future__ import annotations
-
 from itertools import count
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """PFADD, PFCOUNT and PFMERGE give the replies of a real Redis, and store the same registers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The entries and snapshots of feature levels 8 to 10 keep their recorded bytes and meaning."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The commands of a released level never change, and a replica stops at one that it lacks."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The long doubles of NumPy are the C compiler's: on x86-64 they are what is computed here.
 """
 
-from __future__ import annotations
-
 import platform
 import warnings
 

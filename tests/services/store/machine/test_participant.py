@@ -1,7 +1,5 @@
 """A shard prepares, commits and aborts as if each transaction ran at the moment of its prepare."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Generator

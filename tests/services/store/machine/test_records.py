@@ -1,7 +1,5 @@
 """A shard's records are the same on every replica, bounded, and part of its snapshots."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from typing import Any

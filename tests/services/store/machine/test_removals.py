@@ -1,7 +1,5 @@
 """Long removals are done by the kernel, and leave the state that released commits leave."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -1,8 +1,6 @@
 """SCAN: what is there from the first call to the last is returned, whatever comes and goes.  And
 the patterns of keys."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """The split of a store: its entries, its seed, and snapshots that hold one."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Generator, Iterator
 from itertools import chain, islice

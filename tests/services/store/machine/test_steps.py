@@ -1,7 +1,5 @@
 """What would take long goes in steps of bounded work, and shows the state at its start."""
 
-from __future__ import annotations
-
 import gc
 import subprocess
 import sys

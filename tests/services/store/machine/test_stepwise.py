@@ -1,7 +1,5 @@
 """An entry that is applied in steps does exactly what it does at once."""
 
-from __future__ import annotations
-
 from collections import deque
 from functools import partial
 from itertools import pairwise

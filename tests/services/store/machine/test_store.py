@@ -1,8 +1,6 @@
 """What the store's commands answer and change: what a real Redis has no counterpart of, and what
 hangs on time."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,8 +1,6 @@
 """The store as a replicated state machine: deterministic, restored from any point, never upset by
 bytes, and equal to a model that is as simple as can be."""
 
-from __future__ import annotations
-
 import random
 import struct
 from typing import Any

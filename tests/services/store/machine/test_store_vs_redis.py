@@ -4,8 +4,6 @@ Time stands still: no expiry of these commands comes near, so that what remains 
 in whole seconds or not at all.
 """
 
-from __future__ import annotations
-
 import io
 import random
 import sys

@@ -1,7 +1,5 @@
 """The commands, replies and snapshot of transactions across shards keep their recorded bytes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A script runs once, on the state that its batch meets, whatever is in flight or gets lost."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Generator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The commands that tests/vectors/transactions.json records, as today's code encodes them."""
 
-from __future__ import annotations
-
 import hashlib
 
 import msgspec

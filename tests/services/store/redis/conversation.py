@@ -1,7 +1,5 @@
 """A session without a socket, and a reader of what it answers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import hiredis

@@ -1,7 +1,5 @@
 """An event loop, a socket and a log that do what a test says, and nothing by themselves."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Any

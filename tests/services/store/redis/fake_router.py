@@ -1,7 +1,5 @@
 """A router on a store in memory: answers at once, or writes at the end of the loop turn."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from types import SimpleNamespace

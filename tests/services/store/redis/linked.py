@@ -1,7 +1,5 @@
 """The Redis servers of three datacenters, on links whose messages a test delivers or loses."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Redis clients of three nodes with three shards, without processes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A server on a `FakeRouter`, to be measured: python serve_fake.py [port] [--deferred]."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

@@ -1,7 +1,5 @@
 """ACL: every command obeys its user's rights, also in transactions and scripts."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import Callable, Iterator

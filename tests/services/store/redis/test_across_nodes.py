@@ -1,8 +1,6 @@
 """Three nodes count subscribers and clients as one Redis, and close only who has missed a
 message."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

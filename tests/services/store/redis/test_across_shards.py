@@ -1,7 +1,5 @@
 """MULTI, WATCH, MSET, MSETNX and LMOVE across shards, on three nodes without processes."""
 
-from __future__ import annotations
-
 from time import thread_time
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The states and holds of one connection's admission, without a session."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

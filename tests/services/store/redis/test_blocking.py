@@ -1,7 +1,5 @@
 """Blocking commands on three nodes with two shards, while the test moves time and messages."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 from typing import Any

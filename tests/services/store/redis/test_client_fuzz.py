@@ -1,7 +1,5 @@
 """A connection under any order of events: bytes, commits, a full socket, ends, kills."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from unittest import mock

@@ -1,7 +1,5 @@
 """CLUSTER, told of three datacenters, some of it down."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """A short request that costs much is served in steps, and its replies are the same."""
 
-from __future__ import annotations
-
 from collections import deque
 from functools import partial
 from itertools import count, pairwise

@@ -1,7 +1,5 @@
 """SELECT, and the commands in databases 1 to 15, on a router without a cluster."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A connection's replies in flight are bounded in bytes, and its end is told from a timeout."""
 
-from __future__ import annotations
-
 import pytest
 from services.store.redis.conversation import Talk, replies_in
 from services.store.redis.fake_loop import FakeLoop, FakeTransport

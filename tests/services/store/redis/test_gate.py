@@ -1,7 +1,5 @@
 """Pipelines of writes wait while enough is in flight, and nothing else waits for them."""
 
-from __future__ import annotations
-
 import pytest
 from services.store.redis.conversation import Talk
 from services.store.redis.fake_router import FakeRouter

@@ -1,8 +1,6 @@
 """A node that stops closes real sockets so that their clients get every reply, and waits for no
 idle one."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

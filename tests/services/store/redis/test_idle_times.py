@@ -1,7 +1,5 @@
 """Reads that depend on the time see it pass, although nobody writes and no key expires."""
 
-from __future__ import annotations
-
 import pytest
 from services.store.redis.nodes import Cluster
 from support.node_group import NAMES, TICK_S

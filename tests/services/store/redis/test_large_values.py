@@ -1,7 +1,5 @@
 """A read copies a large value only as its client takes it, and waits for no other reader."""
 
-from __future__ import annotations
-
 import tracemalloc
 from itertools import cycle
 from random import Random

@@ -1,7 +1,5 @@
 """Large requests and replies on three nodes in one process: whole, in order, and in pieces."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 from random import Random

@@ -1,8 +1,6 @@
 """The sentinels of three datacenters agree, tell only whom a switch concerns, and send clients
 home."""
 
-from __future__ import annotations
-
 import pytest
 from services.store.redis.linked import AP, EU, NAMES, US, Net, messages
 

@@ -1,7 +1,5 @@
 """A node counts what it refuses unlike Redis, and records what needs one shard in database 0."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A transaction or a script across shards has one time, whatever the clocks of its shards say."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Pub/sub on sessions without sockets: its bytes beside a real Redis, its order, and its limits."""
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """GETs read a leader's keys directly, and stay linearizable. Those of a turn share one check."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

@@ -1,7 +1,5 @@
 """A worker's writes confirm its pop only when the last of them has succeeded."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from unittest.mock import Mock

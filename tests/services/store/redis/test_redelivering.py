@@ -1,7 +1,5 @@
 """Which databases redeliver, by their settings and the feature level."""
 
-from __future__ import annotations
-
 import pytest
 
 from ringleader.runtime.membership.map.cluster_map import (

@@ -1,7 +1,5 @@
 """Who gets -MOVED, and for what."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

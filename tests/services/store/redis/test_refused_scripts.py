@@ -1,7 +1,5 @@
 """A script that fails only because this is not Redis changes nothing. Others fail as in Redis."""
 
-from __future__ import annotations
-
 import pytest
 import redis
 from services.store.redis.conversation import Error, Talk

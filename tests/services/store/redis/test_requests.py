@@ -1,7 +1,5 @@
 """The bytes of clients become commands, however they are cut into pieces."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import sys

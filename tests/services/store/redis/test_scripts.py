@@ -1,7 +1,5 @@
 """EVAL and SCRIPT as a client sees them: replies, transactions, limits, and database 0's rules."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The port for cluster clients has the guards of the first."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

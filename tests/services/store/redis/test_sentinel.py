@@ -1,7 +1,5 @@
 """A node as a sentinel: whom it names as the master, and what it announces."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 

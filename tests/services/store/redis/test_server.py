@@ -1,7 +1,5 @@
 """Clients on real sockets: redis-py, redis-cli, redis-benchmark, and those that misbehave."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

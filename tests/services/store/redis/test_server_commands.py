@@ -1,7 +1,5 @@
 """TIME, MEMORY USAGE and OBJECT."""
 
-from __future__ import annotations
-
 from services.store.redis.conversation import Error, Talk
 
 from ringleader.services.store.machine.store import Store

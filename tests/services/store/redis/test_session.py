@@ -1,7 +1,5 @@
 """A client's connection without its socket: order, transactions, authentication, all commands."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A session answers what a real Redis answers, byte for byte: transactions, errors, bytes."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

@@ -1,7 +1,5 @@
 """Sharded pub/sub answers as on a single Redis, and reaches all nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

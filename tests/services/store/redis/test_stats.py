@@ -1,7 +1,5 @@
 """SLOWLOG and INFO commandstats, as redis-py parses them."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

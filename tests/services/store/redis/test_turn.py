@@ -1,7 +1,5 @@
 """Turns of the event loop are shared out: none is long, and every client gets its part of each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A node accepts freely unless new clients wait for their turns, and only that is an overload."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

@@ -1,8 +1,6 @@
 """What a client sees of lists and sets beyond one shard's replies: levels, shards, seeds, expiry
 and long replies."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """What frameworks need: wide transactions, cursors, FLUSHDB, HSCAN, and their scripts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import product
 from typing import Any

@@ -1,7 +1,5 @@
 """Transactions that need the same slots all finish."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

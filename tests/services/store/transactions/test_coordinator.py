@@ -1,7 +1,5 @@
 """The coordinator answers after one round, retries what was aborted, and never guesses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Whichever node dies at whichever moment, a transaction is atomic and leaves nothing behind."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from typing import Any

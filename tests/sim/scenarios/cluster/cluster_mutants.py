@@ -6,8 +6,6 @@ Only the invariant that a mistake is about counts as finding it.  Any change of 
 runs, so that seeds must be recorded again.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from typing import Any

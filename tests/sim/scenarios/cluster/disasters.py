@@ -4,8 +4,6 @@ The clients pause before each accident until all replicas have caught up. So no 
 and the usual check of their history applies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ringleader.runtime.datadir.replica_ids import replica_id_of

@@ -1,7 +1,5 @@
 """Simulates the two ways in which a cluster gets its first map: as a new one, and with old data."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ringleader.runtime.datadir import identity, level

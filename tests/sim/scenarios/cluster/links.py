@@ -4,8 +4,6 @@ Every node keeps a path to the others, so it must serve every database and the l
 runs check invariants 21 and 22.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Simulated runs in which a node dies, or its disk hangs, at a chosen step of a replica move."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Move, MoveStep

@@ -1,7 +1,5 @@
 """While links are broken, every node that has a path to the others goes on serving."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

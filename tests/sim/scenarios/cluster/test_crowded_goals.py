@@ -1,7 +1,5 @@
 """The checker judges a goal that crowds a zone by the nodes that were down when it was planned."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 import pytest

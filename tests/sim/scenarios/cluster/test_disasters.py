@@ -1,7 +1,5 @@
 """A simulated cluster survives empty volumes, and recovers from the loss of a majority."""
 
-from __future__ import annotations
-
 import pytest
 from sim.scenarios.cluster.cluster_mutants import settings
 from sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority

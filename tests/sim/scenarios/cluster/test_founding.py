@@ -1,7 +1,5 @@
 """A cluster is founded once and whole, and finishes an upgrade, whatever fails meanwhile."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """All disks fill up and get room again, under each of the three services."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

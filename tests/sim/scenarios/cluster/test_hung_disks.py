@@ -1,7 +1,5 @@
 """A node whose disk hangs for good can be replaced or removed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A node that returns at once without its data is not judged by its previous process's report."""
 
-from __future__ import annotations
-
 import pytest
 from sim.scenarios.cluster.test_simulated_cluster import sound
 

@@ -1,7 +1,5 @@
 """Between rare writes, a node sleeps through ticks, but never through a timeout of a shard."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 

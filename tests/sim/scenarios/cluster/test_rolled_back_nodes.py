@@ -1,7 +1,5 @@
 """A cluster keeps all invariants while the disks of its nodes are put back to older images."""
 
-from __future__ import annotations
-
 import pytest
 from sim.scenarios.cluster.cluster_mutants import settings
 from sim.scenarios.cluster.test_simulated_cluster import sound

@@ -1,7 +1,5 @@
 """A changing cluster in the simulator: its invariants hold, and each mistake is found."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Databases are created and change their policies under all faults."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

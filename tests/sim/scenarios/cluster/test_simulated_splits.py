@@ -1,7 +1,5 @@
 """Splits under all faults, and with crashes aimed at a child's first log."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

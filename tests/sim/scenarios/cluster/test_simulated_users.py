@@ -1,7 +1,5 @@
 """A node misses a change of users, and returns while the old user keeps trying through it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from dataclasses import dataclass

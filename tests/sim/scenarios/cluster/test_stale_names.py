@@ -1,7 +1,5 @@
 """A rolling restart never stops a relay that is needed, and a broken link fails no settled node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

@@ -6,8 +6,6 @@ A mistake replaces a text that occurs once in a function.  Only the rule that it
 finding it.  Odd seeds run on Raft, even ones on Multi-Paxos.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import replace

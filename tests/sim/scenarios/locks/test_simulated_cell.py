@@ -1,7 +1,5 @@
 """The lock service in the simulator: its rules hold, and each mistake is found."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

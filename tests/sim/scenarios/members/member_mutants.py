@@ -3,8 +3,6 @@
 tests/support/mutants.py describes the command line, and member_mutants.json has the seeds.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A leader's own stall never delays how soon it notices a lost majority, once it runs again."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Whole members in the simulator: their promises hold, and bugs are found."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -4,8 +4,6 @@ tests/support/mutants.py describes the command line, and object_mutants.json has
 that begins with "rule" breaks that rule of `runtime/groups/sessions.py`.
 """
 
-from __future__ import annotations
-
 import sys
 
 from support.injection import Changes, Target, file_of, load, patched

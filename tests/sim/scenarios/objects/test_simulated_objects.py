@@ -3,8 +3,6 @@
 `ringleader simulate --machine objects` runs the same with any settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 

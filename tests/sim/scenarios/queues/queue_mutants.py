@@ -3,8 +3,6 @@
 The simulator must find each. tests/support/mutants.py describes the command line.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from functools import partial

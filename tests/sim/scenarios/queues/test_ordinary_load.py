@@ -1,7 +1,5 @@
 """No protection against overload fires for ordinary clients, on slow disks and long links."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import Any

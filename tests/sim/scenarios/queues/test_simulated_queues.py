@@ -1,7 +1,5 @@
 """Task queues in the simulator: their invariants hold, and each mistake is found."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ tests/support/mutants.py describes the command line. Each entry has its name, th
 may catch it, what the changed code does, and the changes.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from dataclasses import dataclass, replace

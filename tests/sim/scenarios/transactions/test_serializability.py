@@ -1,7 +1,5 @@
 """The checker names each planted anomaly, and agrees with a search through all orders."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from random import Random

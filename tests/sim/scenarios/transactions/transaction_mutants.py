@@ -4,8 +4,6 @@ The simulator must find each. A name that begins with a rule breaks that rule of
 services/store/transactions/README.md. tests/support/mutants.py describes the command line.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 
