@@ -18,7 +18,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from statistics import median
-from typing import Final, TypeAlias
+from typing import Final
 
 import redis
 
@@ -32,7 +32,7 @@ from bench.cluster.machine import cpu_seconds, wait_until_idle
 from bench.support import builds
 
 #: A case prepares its work, and yields. Then it does the work, and yields its number of operations.
-Case: TypeAlias = Callable[[redis.Redis, float], Iterator[int]]
+type Case = Callable[[redis.Redis, float], Iterator[int]]
 
 GETS: Final = "local n = 0 for _ = 1, ARGV[1] do n = n + #redis.call('GET', KEYS[1]) end return n"
 LIMITER: Final = """local count = redis.call('INCR', KEYS[1])

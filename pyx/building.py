@@ -50,7 +50,7 @@ C_HEADERS = sorted(path.as_posix() for at in HEADER_FOLDERS for path in Path(at)
 HELPERS = "ringleader._native._cyutility"
 BUILD_FILES = ("setup.py", "pyx/building.py")
 
-type Directives = dict[str, object]
+Directives = dict[str, object]
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ import traceback
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import hiredis
 import meter
@@ -34,7 +34,7 @@ from ringleader.sim.comparison.algorithms import raft
 from ringleader.sim.comparison.loop import Columns, DriverGroup, Lap
 from ringleader.sim.profiles import SECOND
 
-Load: TypeAlias = Callable[[], int]
+type Load = Callable[[], int]
 
 KEYS: Final = [b"key:%08d" % number for number in range(100)]
 VALUE: Final = b"v" * 100

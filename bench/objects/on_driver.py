@@ -8,7 +8,6 @@ import threading
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from time import perf_counter
-from typing import TypeVar
 
 from bench.objects.member import Library, PySyncObj, serve
 from ringleader.consensus import Entries, Raft, aio, load_core
@@ -18,8 +17,6 @@ from ringleader.consensus.ready import SnapshotSource
 from ringleader.storage.directory import Directory
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import GroupStorage
-
-_Result = TypeVar("_Result")
 
 
 class Counter:
@@ -67,7 +64,7 @@ class OnDriver(Library):
         self._run(self._start(me + 1, dict(enumerate(ports, 1))))
         self.add = lambda number: self._run(self._add(number))
 
-    def _run(self, call: Coroutine[None, None, _Result]) -> _Result:
+    def _run[Result](self, call: Coroutine[None, None, Result]) -> Result:
         return asyncio.run_coroutine_threadsafe(call, self.loop).result()
 
     async def _start(self, me: int, ports: dict[int, int]) -> None:

@@ -31,7 +31,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from statistics import quantiles
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from cluster.processes import Connection, wait_until
 
@@ -41,7 +41,7 @@ from bench.support import servers
 from ringleader._internal.cgroup import machine_memory_bytes
 from ringleader.limits import MEMORY_DATA_FACTOR
 
-Store: TypeAlias = Ringleader | Valkey
+type Store = Ringleader | Valkey
 
 RECORD_BYTES: Final = 400
 KEY: Final = b"key:%012d"

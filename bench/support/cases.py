@@ -11,7 +11,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -37,10 +37,8 @@ LEVELS = kernels.SIMD_LEVELS[: kernels.SIMD_LEVELS.index(kernels.simd_supported(
 #: The contestants that `wanted` was asked about.
 offered: set[str] = set()
 
-_T = TypeVar("_T")
 
-
-def scaled(full: _T, small: _T) -> _T:
+def scaled[T](full: T, small: T) -> T:
     """`full`, or `small` when the suites only prove that they run."""
     return small if SMALL else full
 

@@ -194,6 +194,8 @@ def assigned(node: ast.AST) -> ast.expr | None:
     """The target of an assignment, or None for any other node."""
     if isinstance(node, ast.Assign):
         return node.targets[0]
+    if isinstance(node, ast.TypeAlias):
+        return node.name
     return node.target if isinstance(node, ast.AnnAssign) else None
 
 

@@ -1,7 +1,7 @@
 """Nodes that do what a test says, watched by a checker: for the tests of the checkers."""
 
 from collections.abc import Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import pytest
 
@@ -94,11 +94,7 @@ class CheckedNode:
         self.checker.applied(self.id, self, first, last, list(enumerate(payloads, first)))
 
 
-C = TypeVar("C", bound=Checker[Any])
-N = TypeVar("N", bound=CheckedNode)
-
-
-class CheckedGroup(Generic[C, N]):
+class CheckedGroup[C: Checker[Any], N: CheckedNode]:
     """Nodes 1, 2 and 3."""
 
     def __init__(self, checker: C, node: type[N]) -> None:

@@ -4,14 +4,12 @@ Raft's are in raft_group.py, Multi-Paxos' in paxos_group.py.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.ready import BytesSource, Ready, Snapshot
 from ringleader.kernels import hashing
 from ringleader.storage.memory import MemoryStorage
-
-C = TypeVar("C")
 
 
 def work(core: Any) -> list[Any]:
@@ -30,7 +28,7 @@ def answer(core: Any, message: Any) -> list[Any]:
     return work(core)
 
 
-class CoreGroup(Generic[C]):
+class CoreGroup[C]:
     """Some cores, their storages and state machines, and the messages under way."""
 
     def __init__(

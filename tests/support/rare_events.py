@@ -5,16 +5,13 @@ try. It fails only if none of them has the event.
 """
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 import pytest
 
 from ringleader.sim.runner import Report, Total
 
-T = TypeVar("T")
 
-
-def search(event: str, find: Callable[[int], T | None], seeds: Iterable[int]) -> T:
+def search[T](event: str, find: Callable[[int], T | None], seeds: Iterable[int]) -> T:
     """Return what `find` gives for the first seed whose run has the event, and so a true value."""
     for seed in seeds:
         if found := find(seed):

@@ -3,14 +3,11 @@
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from bench.cluster.generator import HERE, Place, Sample, Work
 from bench.support.cases import progress
 
 TRIES = 3
-
-_T = TypeVar("_T")
 
 
 class Service:
@@ -65,9 +62,9 @@ class Service:
         raise NotImplementedError
 
 
-def retried(
-    service: Service, call: Callable[[], _T], errors: tuple[type[Exception], ...] | None = None
-) -> _T:
+def retried[T](
+    service: Service, call: Callable[[], T], errors: tuple[type[Exception], ...] | None = None
+) -> T:
     """Call up to `TRIES` times while `call` raises one of `errors`, and print each such failure.
 
     By default, these are the errors of a peer that stalls or breaks off, and none of ours.

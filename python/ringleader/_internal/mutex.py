@@ -10,9 +10,6 @@ from __future__ import annotations
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     from _thread import LockType, RLock
-    from typing import TypeVar
-
-    _Lock = TypeVar("_Lock", LockType, RLock)
 
 
 class _SafeLock:
@@ -38,6 +35,6 @@ class _SafeLock:
         return getattr(self._lock, name)
 
 
-def interrupt_safe(lock: _Lock) -> _Lock:
+def interrupt_safe[Lock: (LockType, RLock)](lock: Lock) -> Lock:
     """Return an object that stands for a `Lock` or an `RLock`."""
     return _SafeLock(lock)  # type: ignore[return-value]

@@ -1,11 +1,11 @@
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringleader._native.keys import Column
 
-_Key: TypeAlias = str | bytes | bytearray | memoryview | int | np.integer[Any]
+type _Key = str | bytes | bytearray | memoryview | int | np.integer[Any]
 
 def xxh3_64(data: _Key, seed: int = 0) -> int: ...
 def xxh64(data: _Key, seed: int = 0) -> int: ...

@@ -1,12 +1,12 @@
 from collections.abc import Iterable, Mapping
-from typing import Any, Literal, TypeVar, final
-
-_Container = TypeVar("_Container", bound=list[Any] | set[Any] | dict[Any, Any])
+from typing import Any, Literal, final
 
 @final
 class Shadow: ...
 
-def set_tracked(container: _Container, is_tracked: bool, /) -> _Container: ...
+def set_tracked[Container: list[Any] | set[Any] | dict[Any, Any]](
+    container: Container, is_tracked: bool, /
+) -> Container: ...
 def take(
     values: list[Any], layouts: Mapping[type, Any], borders: dict[int, int] | None = None, /
 ) -> list[Shadow | Literal[False] | None]: ...

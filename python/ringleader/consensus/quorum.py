@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from itertools import combinations, product
-from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, TypeAlias, final
+from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, final
 
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import (
@@ -58,7 +58,7 @@ __all__ = [
 ]
 
 #: A voter's name: an int, a str, or any hashable and sortable value.
-NodeId: TypeAlias = Any
+type NodeId = Any
 
 VoteResult = Literal["won", "lost", "pending"]
 

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from ringleader.placement.foreign import IntKeys
     from ringleader.placement.signatures import Direct
 
-    State: typing.TypeAlias = kernels.placer.State
-    Watcher: typing.TypeAlias = kernels.snapshot.Watcher
+    type State = kernels.placer.State
+    type Watcher = kernels.snapshot.Watcher
 else:
     State = Watcher = object  # only the type checker has these protocols
     typing, np, npt = LazyModule("typing"), LazyModule("numpy"), LazyModule("numpy.typing")

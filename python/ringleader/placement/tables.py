@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from ringleader.placement.signatures import Direct
 
     #: The table of any locator, and that of a ring of points.
-    Placer: typing.TypeAlias = kernels.placer.Placer[kernels.placer.State | None, Node]
-    RingPlacer: typing.TypeAlias = kernels.placer.Placer[kernels.ring.State, Node]
+    type Placer = kernels.placer.Placer[kernels.placer.State | None, Node]
+    type RingPlacer = kernels.placer.Placer[kernels.ring.State, Node]
 else:
     typing = LazyModule("typing")
     Placer = RingPlacer = kernels.placer.Placer

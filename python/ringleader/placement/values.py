@@ -10,9 +10,7 @@ from ringleader.errors import SettingTypeError
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     from collections.abc import Mapping
-    from typing import Any, NoReturn, TypeVar
-
-    Value = TypeVar("Value")
+    from typing import Any, NoReturn
 
 
 class _ReadOnly(dict[str, "Any"]):
@@ -33,7 +31,7 @@ class _ReadOnly(dict[str, "Any"]):
     clear = pop = popitem = setdefault = update = _refuse
 
 
-def read_only(items: Mapping[str, Value]) -> Mapping[str, Value]:
+def read_only[Value](items: Mapping[str, Value]) -> Mapping[str, Value]:
     """A copy that cannot be changed."""
     made = dict.__new__(_ReadOnly)
     dict.update(made, items)

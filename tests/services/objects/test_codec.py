@@ -12,13 +12,11 @@ from random import Random
 from typing import (
     Annotated,
     Any,
-    Generic,
     Literal,
     NamedTuple,
     NewType,
     NotRequired,
     TypedDict,
-    TypeVar,
 )
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -43,7 +41,6 @@ from ringleader.services.objects.records import StoredAs
 from ringleader.services.objects.rows import DROPPED, RowView
 from ringleader.services.objects.values import encode
 
-T = TypeVar("T")
 UserId = NewType("UserId", int)
 BERLIN = ZoneInfo("Europe/Berlin")
 Role = enum.Enum("Role", "GUEST EDITOR ADMIN")
@@ -64,7 +61,7 @@ class Refunded:
 
 
 @dataclass(frozen=True, slots=True)
-class Box(Generic[T]):
+class Box[T]:
     item: T
 
 
