@@ -149,6 +149,8 @@ class Module:
         if member := self.members.get(name):
             meant = self.evaluate(member.node.value) if assigned(member.node) else None
             return meant or member
+        if "*" in self.imports and (meant := module(self.imports["*"].replace("*", name))):
+            return meant  # that is how `kernels` has the stubs of `_native`
         path = f"{self.name}.{name}"
         return find(self.imports[name]) if self.imports.get(name, path) != path else module(path)
 

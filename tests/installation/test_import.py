@@ -49,12 +49,13 @@ def output_of(*lines: str) -> str:
     return (done.stdout + done.stderr).strip()
 
 
-def test_the_import_loads_eight_modules_and_nothing_slow() -> None:
+def test_the_import_loads_seven_modules_and_nothing_slow() -> None:
     said = output_of("old = {*sys.modules}", "import ringleader", "print(*{*sys.modules} - old)")
     loaded = set(said.split())
     ours = {name for name in loaded if name.partition(".")[0] not in sys.stdlib_module_names}
     parts = ("", "._internal", "._internal.lazy", ".errors", ".kernels")
     parts += ("._internal.after_fork", "._internal.mutex")
+    ours.discard("ringleader._internal.outdated")  # only a clone loads it
     assert ours == {f"ringleader{part}" for part in parts}
     assert not loaded & {"typing", "pathlib", "re", "dataclasses", "inspect", "threading"}
 

@@ -3,6 +3,7 @@
 tests/repository/test_docs.py checks that its pages are up to date, and that their links resolve.
 """
 
+import contextlib
 import inspect
 import json
 import pkgutil
@@ -158,3 +159,24 @@ def test_a_limit_is_shown_in_its_unit(name: str, shown: str) -> None:
 )
 def test_a_docstring_becomes_markdown(doc: str, expected: str) -> None:
     assert markup.from_docstring(doc) == expected
+
+
+@pytest.mark.ci
+def test_every_public_function_has_a_signature(reference: api.Reference) -> None:
+    """`inspect.signature` evaluates annotations, and fails on a name of `TYPE_CHECKING`."""
+    functions = {}
+    for path in reference.docs():
+        if not path.startswith(OPTIONAL):
+            with contextlib.suppress(AttributeError):  # an attribute of instances
+                functions[path] = pkgutil.resolve_name(path)
+    functions = {path: it for path, it in functions.items() if callable(it)}
+    assert len(functions) > 300
+    failed = []
+    for path, function in functions.items():
+        try:
+            inspect.signature(function)
+        except NameError:
+            failed.append(path)
+        except ValueError:  # it is written in C
+            pass
+    assert failed == []

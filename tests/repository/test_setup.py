@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.ports import free_ports
 from support.scale import SOAK
+
+from ringleader.kernels import COMPILED
 
 ROOT = Path(__file__).parents[2]
 
@@ -59,3 +62,14 @@ def test_examples_do_not_depend_on_what_was_imported(tmp_path, monkeypatch):
         tried.append([])
         record()
     assert tried[0] == tried[1]
+
+
+def test_the_formatter_keeps_to_cythons_syntax_in_every_compiled_module():
+    """For Python 3.14 it writes `except A, B:`, which Cython compiles as `except A as B:`."""
+    ruff = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["ruff"]
+    older = set()
+    for pattern in ruff["per-file-target-version"]:
+        folder, _, names = pattern.removesuffix(".py").rpartition("/")
+        package = folder.removeprefix("python/").replace("/", ".")
+        older |= {f"{package}.{name}" for name in names.strip("{}").split(",")}
+    assert set(COMPILED) - older == set()

@@ -362,7 +362,7 @@ class CustomRing(PointRing):
         """
         points_max = checked_int("points_max", points_max)
 
-        def body(reader: saved.Reader) -> Self | int:
+        def body(reader: saved.Reader) -> CustomRing | int:
             int_keys, name = foreign.read_version(reader), reader.text()
             size, is_little, signed, search, seed = reader.take("BBBBQ")
             moduli, nodes, tokens = _read_numbers(reader), reader.nodes(), _read_numbers(reader)
@@ -379,10 +379,10 @@ class CustomRing(PointRing):
             points = {token: nodes[owner] for token, owner in zip(tokens, owners, strict=True)}
             return cls._made(points, digest, _SEARCHES[search], int_keys)
 
-        loaded: Self | int = saved.unframe(data, KIND, body)
+        loaded = saved.unframe(data, KIND, body)
         if isinstance(loaded, int):
             raise LimitError(f"the saved ring has {loaded} points; points_max={points_max}")
-        return loaded
+        return cast(Self, loaded)
 
 
 def _no_int_keys() -> SettingError:
