@@ -436,7 +436,7 @@ def test_the_hot_paths_are_written_alone_until_a_whole_run_replaces_them(
         changed = {name for name in old if old[name] != new[name]}
         assert changed - contents.PATHS_ON_PAGE.keys() == {"Hot paths"}
         assert "commit ba987654" in new["Hot paths"]
-    assert "| numba 0.1 | 8.00 ns per key | 4.00x faster" in generated()[0]["The ring"]
+    assert "| numba 0.1 | 8.00 ns per key | 4.00x faster" in generated()[0]["Text keys"]
     assert "loop: 2.00x slower" in generated()[1]["Hot paths"]
     assert "took up to 40% of the cores" in generated()[0]["Hot paths"]
     assert_the_readme_repeats_the_page(copy)

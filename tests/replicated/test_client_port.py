@@ -68,7 +68,7 @@ def test_the_parser_yields_messages_or_a_format_error(kind: Any) -> None:
         except FormatError:
             refused += 1
         else:
-            assert all(isinstance(each, kind) for each in found)
+            assert all(isinstance(each, kind.__value__) for each in found)
     assert 1000 < refused < 4000
 
 
