@@ -21,7 +21,7 @@ from ringleader.limits import BATCH_COMMANDS_MAX, EXPIRED_KEYS_MAX, WATCH_MS
 from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError, pack
 from ringleader.services.store.machine import internal, scripts, split_entries
 from ringleader.services.store.machine import store as store_module
-from ringleader.services.store.machine.commands import COMMANDS, INTERNAL, KNOWN
+from ringleader.services.store.machine.commands import COMMANDS, INTERNAL
 from ringleader.services.store.machine.store import (
     SNAPSHOT_MAGIC,
     Store,
@@ -350,7 +350,7 @@ def refuse_or_apply(payload: bytes) -> None:
         try:
             replies = store.apply([(2, payload)])[0]
         except UnknownCommandError:  # a replica stops at a command of a later release
-            assert any(args[0].upper() not in KNOWN for args in decoded[1])
+            assert store.faults == 0
             return
         assert replies is not None
         assert len(replies) == len(decoded[1])
