@@ -121,6 +121,16 @@ class TestWhoIsSentAway:
         node.turn()
         assert (read(client), client.closing) == ([1, 2, 3], True)
 
+    def test_a_write_is_answered_although_a_blocking_pop_follows_it(self, node, router):
+        """ioredis would send that write again."""
+        node.poll()
+        client = node.connect("INCR a; BLPOP jobs 0")
+        node.lost.add(0)
+        node.poll()
+        router.commit()
+        node.turn()
+        assert (read(client), client.closing) == ([1], True)
+
     def test_also_a_client_that_always_has_a_write_in_flight(self, node, router):
         """Otherwise one of node-redis would never follow its balancer to another node."""
         node.poll()
