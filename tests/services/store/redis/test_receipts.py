@@ -10,8 +10,10 @@ from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups.routing import CallbackWaiter
 from ringleader.runtime.host import SYSTEM
+from ringleader.runtime.membership.map.cluster_map import Policy
 from ringleader.runtime.net.listener import keep_alive
 from ringleader.services.store.redis.peer_watch import PeerWatch
+from ringleader.services.store.redis.policy import StorePolicy
 from ringleader.services.store.redis.presence import DELIVERIES
 from ringleader.services.store.redis.receipts import Receipts
 from ringleader.services.store.redis.redelivery import Redelivery
@@ -164,7 +166,23 @@ def test_a_pop_in_database_0_stands_in_the_way_of_a_split_even_if_it_gets_nothin
     worker = Popper(blocks=True)
     worker.client.database = database
     worker.ask()
-    assert worker.policy.rely.called == (not database)
+    assert worker.policy.note_pop.called == (not database)
+
+
+@pytest.mark.parametrize("uses", ["pop script other pop", "script pop other", "pop pop script"])
+def test_the_record_of_pops_hides_no_use_of_keys_from_the_refusal_of_a_split(uses):
+    """An operator who hears only of the pops would move the queue, and force the split."""
+
+    def change_map(request, _, done) -> None:
+        policy.settings = Policy(one_shard_use=request.one_shard_use)
+        done(Mock(outcome="done"))
+
+    policy = StorePolicy(cluster := Mock(change_map=Mock(side_effect=change_map)))
+    policy.has_one_shard = True
+    for use in uses.split():
+        policy.note_pop() if use == "pop" else policy.rely(use)
+    assert policy.settings.one_shard_use == "script, and its pops are redelivered"
+    assert cluster.change_map.call_count == 2
 
 
 def test_a_node_without_clients_lists_the_databases_for_the_nodes_of_level_11():
