@@ -149,16 +149,19 @@ def test_a_reset_acknowledges_a_reply_however_long_the_client_has_waited(
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="Other systems name the options differently.")
-def test_tcp_probes_a_client_only_while_it_waits():
+def test_tcp_probes_a_client_only_while_it_waits_and_gives_up_no_sooner_then():
     def after(is_waiting: bool) -> list[int]:
         receipts.probe(Mock(get_extra_info={"socket": sock}.get), is_waiting)
         options = socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT
-        return [sock.getsockopt(socket.IPPROTO_TCP, it) for it in options]
+        idle_s, step_s, count = (sock.getsockopt(socket.IPPROTO_TCP, it) for it in options)
+        timeout_s = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) // 1000
+        return [idle_s, step_s, timeout_s or idle_s + count * step_s]
 
     receipts = Receipts(SYSTEM, lambda: 0)
     with socket.socket() as sock:
         keep_alive(sock)
-        assert [*map(after, (False, True, False))] == [[300, 100, 3], [1, 1, 127], [300, 100, 3]]
+        usual = [300, 100, 600]
+        assert [*map(after, (False, True, False))] == [usual, [1, 1, 600], usual]
 
 
 @pytest.mark.parametrize("database", [0, 1])
