@@ -16,11 +16,12 @@ RECORD = "MULTI;ZADD unacked_index 1 tag;HSET unacked tag job;EXEC"
     [
         (1, "PING", RECORD, True),
         (1, "INCR earlier", f"{RECORD};{RECORD}", True),
-        (1, "PING", "multi;zrem index tag;hdel unacked tag;sadd s m;get k;exec", True),
+        (1, "PING", "multi;zrem index tag;hdel unacked tag;sadd s m;exec", True),
         (1, "PING", "MULTI;ZADD z 1 incr;EXEC", True),
         (1, "MULTI", "HSET h f v;EXEC", True),
         (0, "PING", RECORD, False),
         (1, "PING", "ZREM due job", False),
+        (1, "PING", "MULTI;HGET results id;HDEL results id;EXEC", False),
         (1, "PING", "MULTI;HSET h f v;INCR n;EXEC", False),
         (1, "PING", "MULTI;ZADD z nx incr 1 m;EXEC", False),
         (1, "PING", "MULTI;HSET h f v;PUBLISH c m;EXEC", False),

@@ -373,7 +373,7 @@ MUTANTS = {
     "reset-acknowledges-nothing": Mutant(
         "17", Receipts.transport_closed, "if self.is_open and", "if False and", "none", Resetting),
     "record-of-a-job-gets-an-error": Mutant(
-        "7", is_repeatable, "return name in _REPEATABLE or", "return", "none", Outage),
+        "7", is_repeatable, "return name in _REPEATABLE", "return False", "none", Outage),
     "delivery-is-never-confirmed": Mutant(
         "12", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
         RedeliveryScenario),
