@@ -43,11 +43,13 @@ QUEUES = "celery", "rq", "huey", "sidekiq"
 FAULTS = {
     "kill": "Their node is killed.",
     "restart": "Their node restarts gracefully.",
-    "other": "Another node is killed.",
+    "other": "Another node, which has a client too, is killed.",
     "outage": "Both other nodes pause for 6 s.",
     "stall": "All disks stall for 6 s.",
 }
 OUTAGE_SECONDS = 6.0
+#: The database of the clients `once` and `resetting`.
+POPS_DB = 5
 #: The results are counted when no job has run for this long, which outlasts a redelivery.
 QUIET_SECONDS = 15.0
 _RUBY = ROOT / "bench/queues/jobs.rb"
@@ -89,7 +91,7 @@ class Count(NamedTuple):
 def _once(cluster: Cluster, stop: Event) -> Count:
     got: Counter[bytes] = Counter()
     for number in _turns(stop):
-        with suppress(OSError), cluster.connect(OWN, db=5) as connection:
+        with suppress(OSError), cluster.connect(OWN, db=POPS_DB) as connection:
             connection.send(("RPUSH", "once", number), ("LPOP", "once"))
             got.update(it for it in (connection.reply(), connection.reply()) if type(it) is bytes)
     return Count(got.total(), twice=sum(it > 1 for it in got.values()))
@@ -101,10 +103,11 @@ def _resetting(cluster: Cluster, stop: Event) -> Count:
         address = "127.0.0.1", cluster.nodes[OWN].port
         with suppress(OSError), Connection(sock := socket.create_connection(address, 30)) as worker:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            worker.call("SELECT", 5), worker.call("PING")  # TCP then delays its acknowledgements
+            worker.call("SELECT", POPS_DB)
+            worker.call("PING")  # TCP then delays its acknowledgements
             worker.send(("BLPOP", "resetting", 10))
             time.sleep(2.5)
-            with cluster.connect(OWN, db=5) as producer:
+            with cluster.connect(OWN, db=POPS_DB) as producer:
                 producer.send(("RPUSH", "resetting", number))
                 if type(reply := worker.reply()) is list:
                     got[reply[1]] += 1
@@ -154,10 +157,14 @@ def _strike(cluster: Cluster, fault: str, wait: Callable[[float], None]) -> None
         wait(OUTAGE_SECONDS)
         for mark in marks:
             mark.unlink()
+    elif fault == "other":
+        with cluster.connect(OTHERS[-1], db=POPS_DB):  # it could have been recording a job there
+            wait(1)
+            cluster.kill(OTHERS[-1])
+        cluster.start(OTHERS[-1])
     else:
-        name = OTHERS[-1] if fault == "other" else OWN
-        (cluster.stop if fault == "restart" else cluster.kill)(name)
-        cluster.start(name)
+        (cluster.stop if fault == "restart" else cluster.kill)(OWN)
+        cluster.start(OWN)
 
 
 def _jobs(cluster: Cluster, queue: Queue, db: int) -> Count:
@@ -229,9 +236,12 @@ def run(
 
 def broken_promises(fault: str, counts: dict[str, Count]) -> list[str]:
     """Return the promises that a run has broken. Only the death of their own node may repeat the
-    requests of the clients that are no workers."""
+    requests of the clients that are no workers, or end Celery's worker: kombu can raise an
+    AttributeError when all its connections break at once."""
     found = [f"{name} lost {it.lost} jobs." for name, it in counts.items() if it.lost]
-    for name in ("once", "resetting", "counting") if fault != "kill" else ():
+    if fault == "kill":
+        return found
+    for name in ("once", "resetting", "counting"):
         if twice := counts[name].twice:
             found.append(f"{name} had {twice} repeats.")
     if "celery" in counts and (exits := counts["celery"].exits):
