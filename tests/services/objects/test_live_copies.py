@@ -595,19 +595,21 @@ def test_a_class_with_its_own_snapshot_has_the_same_guarantees() -> None:
 
 
 class Scores:
-    """No two of its snapshots are equal, as with one by `gzip`, which holds the time."""
+    """Its snapshot leaves its caches out. That of a stamped one differs from every other."""
 
     __slots__ = ("__dict__", "rounds")
 
     def __init__(self) -> None:
-        self.restore(({}, 0.0))
+        self.restore(({}, 1000, 0, None, 0.0))
 
-    def snapshot(self) -> tuple[dict[str, int], float]:
-        return dict(self.points), time.perf_counter() if self.points else 0.0
+    def snapshot(self) -> tuple[dict[str, int], int, int, str | None, float]:
+        stamp = time.perf_counter() if self.stamp else 0.0
+        return dict(self.points), self.rounds, self._last, self.judge, stamp
 
-    def restore(self, state: tuple[dict[str, int], float]) -> None:
-        self.points, self.rounds = defaultdict(int, state[0]), 1000
-        self.ranking, self._is_sorted = None, False
+    def restore(self, state: tuple[dict[str, int], int, int, str | None, float]) -> None:
+        points, self.rounds, self._last, self.judge, self.stamp = state
+        self.points = defaultdict(int, points)
+        self.ranking, self.is_dirty, self._best = [], True, None
 
     @command
     def run(self) -> None:
@@ -622,17 +624,26 @@ class Scores:
     ("step", "is_change"),
     [
         ("it.points['ann'], it.points['bob']", False),
-        ("it.ranking, it._is_sorted, it.best = sorted(it.points), True, 'ann'", False),
+        ("it.ranking, it.is_dirty, it._best, it.new = sorted(it.points), False, 'ann', 1", False),
+        ("it.points['bob']; it.is_dirty = False; del it.ranking", False),
         ("it.rounds += 1; it.rounds -= 1", False),
+        ("it.points = it.points.copy()", False),
         ("it.rounds += 1", True),
+        ("it._last += 1", True),
+        ("it.judge = 'bob'", True),
         ("it.points = {}", True),
         ("del it.points", True),
     ],
 )
-def test_a_query_of_a_class_with_snapshot_may_fill_caches_but_not_assign(step, is_change):
+def test_a_query_of_a_class_with_snapshot_may_assign_only_to_caches(step, is_change):
     (stored := Stored(Model(Scores, ""))).do(lambda it: it.points.update(ann=1))
     assert stored.is_refused(lambda it: exec(step, globals(), {"it": it})) == is_change
-    assert stored.loaded().points == {"ann": 1}
+    assert stored.loaded().snapshot() == ({"ann": 1}, 1000, 0, None, 0.0)
+
+
+def test_a_query_may_fill_a_cache_although_no_two_snapshots_are_equal():
+    (stored := Stored(Model(Scores, ""))).do(lambda it: setattr(it, "stamp", 1.0))
+    assert not stored.is_refused(lambda it: setattr(it, "is_dirty", False))
 
 
 class Indexed:
