@@ -294,6 +294,17 @@ def test_an_alarm_that_an_earlier_release_has_stopped_runs_only_if_it_is_set_aga
         assert (alarm_counts(member), member.status()["warnings"]) == ([1, 0, 0], [])
 
 
+@pytest.mark.ci
+def test_advance_clock_goes_on_from_the_time_before_a_restart(tmp_path: Path) -> None:
+    IS_UP[0] = True
+    with replicate(Rates, directory=tmp_path) as member:
+        member.get().refresh("bank")
+    for updates in range(2, 5):
+        with replicate(Rates, directory=tmp_path) as member:
+            advance_clock(member, HOUR + 1)
+            assert member.get().state()[0] == updates
+
+
 def test_alarms_that_have_failed_run_at_common_times() -> None:
     with replicate(Bell) as member:
         (bell := member.get()).set_broken(True)
