@@ -260,6 +260,8 @@ else:
     owner = live.own(HOSTS, PATH, "a", partitions=4)
 cache = live.announce(HOSTS, PATH + "-ring", "a")
 cache.update("a")
+while not (owner.ready and cache.announced):
+    time.sleep(0.01)
 election = locks.Election(HOSTS, PATH + "-leader")
 threading.Thread(target=election.campaign, daemon=True).start()
 member = replicate(Counter, directory="data").start()
@@ -267,14 +269,14 @@ member.wait_ready()
 counter = member.get()
 
 def state():
-    return len(owner.owned), cache.announced, election.is_leader, member.ready
+    return len(owner.owned), owner.ready + cache.announced, election.is_leader, member.ready
 
 def report():
     time.sleep(0.3)
     say(state())
 
 def main(method):
-    while state() != (4, True, True, True):
+    while state() != (4, 2, True, True):
         time.sleep(0.01)
     context = multiprocessing.get_context(method)
     with context.Pool(1) as pool, ProcessPoolExecutor(1, context) as executor:
@@ -301,7 +303,7 @@ def test_the_children_of_a_pool_take_nothing_from_their_parent(start, method, ru
         source = source.replace("election.is_leader", "not multiprocessing.parent_process()")
     program = start(source, style, *(as_module if run_as == "module" else ("service.py", method)))
     said = program.communicate(timeout=120)[0].splitlines()
-    assert said == ["(0, False, False, False)"] * 3 + ["(4, True, True, True)", "1"]
+    assert said == ["(0, 0, False, False)"] * 3 + ["(4, 2, True, True)", "1"]
 
 
 SERVER = """
