@@ -152,3 +152,10 @@ def test_an_older_copy_does_not_count_as_having_the_data():
     copy = NodeState(is_copy=True)
     assert assess(THREE, "c", b=copy)["safe"].endswith("as long as the data on c is intact")
     assert not assess(THREE, "c", a=copy, b=copy)["safe"]
+
+
+@pytest.mark.parametrize(("down", "words"), [("", ""), ("c", "as long as the data on c, d is")])
+def test_a_leader_has_a_voter_that_the_reader_does_not_know_yet(down, words):
+    leader = NodeState(replicas=ReplicaStates({}, [0], voters={0: [["a", "c", "d"]]}))
+    safe = assess({0: "abc"}, down, a=leader)["safe"]
+    assert words in safe if down else not safe
