@@ -1,4 +1,4 @@
-# Each target sets up what it needs, inside this folder. CONTRIBUTING.md describes them.
+# Each target sets up what it needs, inside this folder. See CONTRIBUTING.md and docs/internals/checks.md.
 #
 #   make demo     place keys, kill a datacenter, and check that nothing was lost; it compiles
 #                 only the kernels, and `make build` or `make test` adds the rest

@@ -12,8 +12,8 @@ behind a bulk load.
                from timing out.
     ADMITTED   It may begin all the input that had arrived when it was admitted. The gate reserves
                room for that input.
-    COVERED    It may still begin that input, but something else makes it wait, such as a slow read.
-               So it has given its reserved room back, for other connections to use.
+    COVERED    It may still begin that input, but waits for a hold (see below) or for one of its own
+               slow reads, such as LRANGE. So it has given its reserved room back, for others.
 
 A COVERED connection would lose its turn if others took the room that its own writes set free. So
 when one of its writes is answered, it reserves that write's bytes again for its next writes. It
@@ -30,17 +30,18 @@ the first connection in the queue.
     ONE                 its one write begins, or a hold prevents that           OPEN
     ADMITTED, COVERED   it first lacks room for replies, and becomes *paced*    OPEN
     ADMITTED            a hold begins, or a slow read does                      COVERED
-    ADMITTED, COVERED   later input is parsed, or a write may not continue      OPEN
+    ADMITTED, COVERED   later input is parsed, or twice a limit is in flight    OPEN
     any                 the connection selects another database                 OPEN
-    any                 no input is left, or the command or the output blocks   OPEN
+    any                 it has no input, a blocking command or a full socket    OPEN
 
 Each database has one gate for the pipelines above `CLIENT_LONG_BYTES`, and another for the shorter
 ones, so that an application does not queue behind a bulk load.
 
-A paced connection must ask the gate again, under rule 4 of `gate.py`, and stays paced until the
-event of the table's last row. While it is ADMITTED or COVERED, its input that has not begun counts
-in the gate's sum for paced pipelines. That input does not count while one of its commands runs
-alone, because that command may take long.
+A connection is *paced* once it has had to wait for room for its replies (`flow.py`), as a pipeline
+of scripts does. It must then ask the gate again, under rule 4 of `gate.py`, and stays paced until
+the event of the table's last row. While it is ADMITTED or COVERED, its input that has not begun
+counts in the gate's sum for paced pipelines. That input does not count while one of its commands
+runs alone, because that command may take long.
 
 Whatever the state, no command begins during a *hold*:
 
@@ -50,7 +51,8 @@ Whatever the state, no command begins during a *hold*:
     is_output_blocked     the socket's write buffer is full     that buffer has drained
     its own limits        too many commands, bytes or reserved  replies have come
                           replies (`flow.py`) are in flight
-    the users             the node may have missed a change     the node has confirmed its users
+    unconfirmed users     the node may have missed a change of  the node has confirmed its users
+                          a user's password or rights
 
 Two further things delay a connection without being holds. It yields to others when its slice of the
 event loop is over (`turn.py`), or when it has encoded enough replies for one write to its socket.

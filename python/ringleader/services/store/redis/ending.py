@@ -7,8 +7,8 @@ The node's side and the client's side each have a state, which only moves down i
     SERVING     commands begin
     FINISHING   none begins, and those in flight are answered   `finish`, a protocol error, or the
                                                                 last command of an ENDED input
-    GIVEN_UP    also, leaders drop those that have not begun    `give_up`, which `client_left`,
-                                                                `stop_waiting` and `disconnect` use
+    GIVEN_UP    as FINISHING, and the shards' leaders drop the  `give_up`, which `client_left`,
+                commands that still wait in their queues        `stop_waiting` and `disconnect` use
     CLOSED      late replies are ignored                        `close`
 
     input       what happens                                    entered by
@@ -16,8 +16,12 @@ The node's side and the client's side each have a state, which only moves down i
     ENDED       what has arrived is executed and answered       `end`
     LOST        only its writes are executed, without replies   `lose_socket`
 
-The socket may be closed once the session `is_finished`. So the writes of a client that has merely
-left go on, whereas those of a client that has given up do not, because it will send them again.
+The socket may be closed once the session `is_finished`.
+
+A client has *given up* if it closes after it has waited `CLIENT_GIVE_UP_SECONDS` for a reply. It
+will send its commands again, so those that have not begun are dropped. Example: an INCR that times
+out behind a long script, and is sent again, counts once. The writes of a client that closes sooner
+are executed, because that client may never have wanted replies.
 """
 
 from __future__ import annotations
