@@ -189,6 +189,25 @@ def test_text_that_is_not_ascii_is_hashed_as_its_utf_8(simd, kinds):
     assert [ring[text] for text in texts] == [ring.names[at] for at in owners_of(ring, keys)]
 
 
+def test_the_utf_8_that_a_str_keeps_is_read_but_never_added():
+    class Name(str):
+        pass
+
+    some, letters = random.Random(1), "".join(LETTERS) + "\0"
+    texts = ["я" + "".join(some.choices(letters, k=length)) for length in range(300)]
+    texts[::5] = map(Name, texts[::5])
+    expected = hashes_of([text.encode() for text in texts])
+    keep = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.py_object, ctypes.c_void_p)(
+        ("PyUnicode_AsUTF8AndSize", ctypes.pythonapi)
+    )
+    for text in texts[::2]:
+        keep(text, None)
+    sizes = list(map(sys.getsizeof, texts))
+    assert np.array_equal(hashing.xxh3_64_column(texts, SEED), expected)
+    assert [hashing.xxh3_64(text, SEED) for text in texts] == expected.tolist()
+    assert list(map(sys.getsizeof, texts)) == sizes
+
+
 @pytest.mark.parametrize("letter", ["я", "😀"])
 def test_a_surrogate_is_refused_at_every_place(simd, letter):
     ring = HashRing(["a"])
