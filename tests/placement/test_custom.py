@@ -12,17 +12,13 @@ from uuid import UUID
 
 import mmh3
 import numpy as np
-import pandas as pd
-import polars as pl
 import pyarrow as pa
 import pytest
 import xxhash
-from django_redis.hash_ring import HashRing as DjangoRing
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.saved import resealed
 
-import ringleader.polars
 from ringleader import HashRing, Node, Replicas, errors, kernels, open_mapped, save_mapped
 from ringleader._reference import digests as reference
 from ringleader.placement import (
@@ -191,6 +187,7 @@ def test_wide_tokens_at_both_ends(search):
 
 @pytest.mark.ci
 def test_the_ring_of_django_redis(monkeypatch):
+    DjangoRing = pytest.importorskip("django_redis.hash_ring").HashRing
     monkeypatch.setattr(DjangoRing, "nodes", [])  # all its rings share this list
     theirs = DjangoRing([f"redis://10.0.0.{number}:6379/1" for number in range(4)])
     points = {int(token, 16): name for token, name in theirs.ring.items()}
@@ -236,6 +233,8 @@ every_hash = pytest.mark.parametrize("hash", [MD5, SHA256, adler], ids=["md5", "
 @every_hash
 @pytest.mark.ci
 def test_every_kind_of_column(hash):
+    pd = pytest.importorskip("pandas")
+    pl = pytest.importorskip("polars")
     ring = ring_of(hash)
     expected = [ring[key] for key in KEYS]
     columns = [
@@ -413,12 +412,18 @@ def test_a_compiled_digest_has_snapshots_and_mapped_files(tmp_path):
 
 
 def test_a_digest_serves_the_engines():
+    pl = pytest.importorskip("polars")
+    from ringleader.polars import owner
+
     ring = ring_of(SHA256)
-    owners = pl.DataFrame({"id": KEYS}).select(ringleader.polars.owner("id", ring))["owner"]
+    owners = pl.DataFrame({"id": KEYS}).select(owner("id", ring))["owner"]
     assert owners.to_list() == [ring[key] for key in KEYS]
 
 
 def test_what_a_ring_cannot_do_is_refused(tmp_path):
+    pytest.importorskip("polars")
+    from ringleader.polars import owner
+
     own, slow = ring_of(adler), ring_of(SHA256, int_keys="text")
     for error, words, ask in (
         (errors.SettingError, "no snapshot", slow.snapshot),
@@ -429,7 +434,7 @@ def test_what_a_ring_cannot_do_is_refused(tmp_path):
         (errors.SettingError, "needs a Digest", lambda: setattr(own, "int_keys", "text")),
         (errors.SpaceError, "no known range", own.stats),
         (errors.SpaceError, "no known range", lambda: own.diff(own)),
-        (errors.SettingTypeError, "function of yours", lambda: ringleader.polars.owner("id", own)),
+        (errors.SettingTypeError, "function of yours", lambda: owner("id", own)),
         (errors.MisuseError, "next table", lambda: slow.add_node("f")),
         (errors.MisuseError, "next table", lambda: slow.set_nodes(NAMES)),
         (errors.MisuseError, "next table", lambda: slow.update_node("a", weight=2)),
