@@ -168,7 +168,6 @@ def test_group_keys(compare: Compare, size: int) -> None:
     compare(case(title, "call", len(requests), 2, lambda: loop(down), lambda: loop(None)))
 
 
-@pytest.mark.headline("100")
 def test_handoffs(compare: Compare, size: int) -> None:
     on, keys = served(size), user_keys(CALLS)
 

@@ -72,7 +72,7 @@ def test_a_stopped_cluster_of_level_10_can_refuse_redelivery_in_time(
             return stored_map(cluster.nodes["eu-2"].directory)
 
         assert cluster.call("eu-2", "LRANGE", "tokens", 0, -1) == [b"a"]
-        cluster.admin("eu-2", "set", "redeliver", "off")
+        cluster.admin("eu-2", "set", "--db", "0", "redeliver", "off")
         assert (levels(cluster), redelivering(current())) == ({10}, set())
         code, said = upgrade(cluster, "--finish")
         assert code == 0, said
