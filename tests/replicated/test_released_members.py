@@ -76,7 +76,7 @@ def test_a_rolling_upgrade_under_load(tmp_path: Path, consensus: str) -> None:
 @pytest.mark.ci("None")
 @pytest.mark.parametrize("replay", [None, True])
 def test_a_replayed_class_with_its_own_snapshot(tmp_path: Path, replay: bool | None) -> None:
-    """The last release replays it unasked, and keeps the changes of a command that raises."""
+    """Both releases replay it only if it asks, and then keep the changes of a failed command."""
     old, ports = release(LAST, tmp_path / "old"), free_ports(3)
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=True)}
     with ExitStack() as stack:
@@ -97,9 +97,9 @@ def test_a_replayed_class_with_its_own_snapshot(tmp_path: Path, replay: bool | N
 
         members = {name: start(name, old) for name in "abc"}
         assert members["a"]("fail('kept')")
-        expected = [["kept", "DONE"]]
+        expected = [["kept", "DONE"]] * bool(replay)
         add_at_each()
-        assert replays()
+        assert replays() == bool(replay)
         for name, source in ("b", None), ("a", None), ("a", old), ("a", None), ("c", None):
             members[name]("it.stop()")
             members[name] = start(name, source)
