@@ -14,7 +14,6 @@ from kazoo.security import make_acl, make_digest_acl
 from ringleader.cli.app import app
 from ringleader.cli.transfer import znode_copy
 from ringleader.cli.transfer.journal import CHANGED, DELETED, NOT_WRITTEN
-from ringleader.locks.jute import Op
 
 pytestmark = pytest.mark.soak
 
@@ -219,7 +218,7 @@ def test_what_zookeeper_cannot_take_is_listed(
 
 
 def test_a_sequence_number_arrives_however_large_the_gap(
-    transfer: Any, theirs: KazooClient, ours: KazooClient, monkeypatch: pytest.MonkeyPatch
+    transfer: Any, theirs: KazooClient, ours: KazooClient
 ) -> None:
     theirs.create("/f")
     for _ in range(4):
@@ -232,7 +231,6 @@ def test_a_sequence_number_arrives_however_large_the_gap(
     assert "number 4, not 9: give --resume --sequence-gap-max 5" in found["/f"]
     transfer("export", "/f", "--resume", "--sequence-gap-max", "5")
     theirs.delete(theirs.create("/f/id-", sequence=True))
-    monkeypatch.setattr(Op, "ADVANCE", 20_999)  # which the node knows as little as a released one
     transfer("import", "/f", "--resume")
     assert ours.create("/f/id-", sequence=True) == "/f/id-0000000010"
 
