@@ -261,7 +261,7 @@ def test_messages_that_arrive_twice_do_no_harm(
     monkeypatch.setattr(messages, "OBJECT_BACKUP_PIECE_BYTES", 1000)
 
     def send_the_last_again(service: Any, name: str, message: Any) -> None:
-        key = message.transfer, isinstance(message, messages.Answer)
+        key = message.transfer, isinstance(message, messages.Answer.__value__)
         for each in filter(None, (sent.get(key), message)):
             send(service, name, each)
         sent[key] = None if isinstance(message, messages.Refusal) else message
