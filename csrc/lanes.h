@@ -29,7 +29,7 @@ RL_TARGET_AVX2 RL_INLINE __m256i four_words(const uintptr_t *at, ptrdiff_t offse
 }
 
 /* out[places[k]] = lane k. */
-RL_TARGET_AVX2 RL_INLINE void scatter_four(uint64_t *out, const size_t *places, __m256i words) {
+RL_TARGET_AVX2 RL_INLINE void scatter_four(uint64_t *out, const uint8_t *places, __m256i words) {
     const __m128i halves[2] = {_mm256_castsi256_si128(words), _mm256_extracti128_si256(words, 1)};
     for (size_t k = 0; k < 2; k++) {
         _mm_storel_epi64((__m128i *)(void *)(out + places[2 * k]), halves[k]);
@@ -50,12 +50,13 @@ typedef __m256i flags; /* the result of a comparison */
 #define all_32(thirty_two) (thirty_two)
 #define widened(from) _mm256_cvtepu32_epi64(_mm_loadu_si128((const __m128i *)(const void *)(from)))
 #define join_halves(low, high) _mm256_blend_epi32(low, high, 0xAA)
+#define join_lower_halves(low, high) join_halves(low, _mm256_slli_epi64(high, 32))
 #define are_above(a, b) _mm256_cmpgt_epi64(a, b) /* with signs */
 #define are_equal(a, b) _mm256_cmpeq_epi64(a, b)
 #define bits_of(flags) (unsigned)_mm256_movemask_pd(_mm256_castsi256_pd(flags))
 #define has_bits(a, mask) !_mm256_testz_si256(a, mask)
 #define choose(flags, yes, no) _mm256_blendv_epi8(no, yes, flags)
-#define times(a, factor) rl_mul64_avx2(a, all(factor), all((factor) >> 32))
+#define times_lanes(a, b) rl_mul64_avx2(a, b, _mm256_srli_epi64(b, 32))
 #define rotated_word(keys, words) rl_xxh3_words_rotated_avx2(keys, words)
 #define words_at(at, offset, size) four_words((at).of, offset, size)
 #define scatter(out, places, words) scatter_four(out, places, words)
@@ -92,12 +93,13 @@ typedef __mmask8 flags;
 #define widened(from) \
     _mm512_cvtepu32_epi64(_mm256_loadu_si256((const __m256i *)(const void *)(from)))
 #define join_halves(low, high) _mm512_mask_blend_epi32(0xAAAA, low, high)
+#define join_lower_halves(low, high) _mm512_mask_shuffle_epi32(low, 0xAAAA, high, 0xA0)
 #define are_above(a, b) _mm512_cmpgt_epi64_mask(a, b)
 #define are_equal(a, b) _mm512_cmpeq_epi64_mask(a, b)
 #define bits_of(flags) (unsigned)(flags)
 #define has_bits(a, mask) (_mm512_test_epi64_mask(a, mask) != 0)
 #define choose(flags, yes, no) _mm512_mask_blend_epi64(flags, no, yes)
-#define times(a, factor) _mm512_mullo_epi64(a, all(factor))
+#define times_lanes(a, b) _mm512_mullo_epi64(a, b)
 #define rotated_word(keys, words) rl_xxh3_words_rotated_avx512(keys, words)
 #define words_at(at, offset, size) \
     JOIN_32(four_words((at).of, offset, size), four_words((at).of + 4, offset, size))
@@ -126,6 +128,7 @@ enum { ALL_LANES = (1 << RL_LANES) - 1 };
 
 #define load(from) WHOLE(loadu)((const lanes *)(const void *)(from))
 #define store(to, value) WHOLE(storeu)((lanes *)(void *)(to), value)
+#define times(a, factor) times_lanes(a, all(factor))
 #define plus V(add_epi64)
 #define minus V(sub_epi64)
 #define bits_and WHOLE(and)
@@ -137,6 +140,23 @@ enum { ALL_LANES = (1 << RL_LANES) - 1 };
 #define left_by V(sllv_epi64)
 #define right_by V(srlv_epi64)
 
+/* The same as words_at() for 8 bytes, if the addresses are also in `in_lanes` and ascend by at most
+ * 16 bytes.  It may read 16 * RL_LANES bytes from `first` on.  A word that begins before `first`
+ * may come out wrong. */
+RL_TARGET RL_INLINE lanes near_words_at(addresses at, lanes in_lanes, ptrdiff_t offset,
+                                        uintptr_t first) {
+#if RL_LANES == 8
+    const lanes front = load(first), back = load(first + 64);
+    const lanes bytes = minus(plus(in_lanes, all(offset)), all(first));
+    const lanes words = right(bytes, 3), bits = bits_and(left(bytes, 3), all(56));
+    const lanes low = _mm512_permutex2var_epi64(front, words, back);
+    const lanes high = _mm512_permutex2var_epi64(front, plus(words, all(1)), back);
+    return bits_or(right_by(low, bits), left_by(high, minus(all(64), bits)));
+#else
+    return words_at(at, offset, 8);
+#endif
+}
+
 /* rl_mul128_fold() in each lane. */
 RL_TARGET RL_INLINE lanes fold(lanes a, lanes b) {
     const lanes a_high = right(a, 32), b_high = right(b, 32);
@@ -145,7 +165,7 @@ RL_TARGET RL_INLINE lanes fold(lanes a, lanes b) {
     const lanes cross = plus(V(mul_epu32)(a_high, b), bits_and(middle, all(UINT32_MAX)));
     const lanes high =
         plus(plus(V(mul_epu32)(a_high, b_high), right(middle, 32)), right(cross, 32));
-    return bits_xor(high, join_halves(low, left(cross, 32)));
+    return bits_xor(high, join_lower_halves(low, cross));
 }
 
 #endif

@@ -20,7 +20,7 @@
  *     Set the least and the most size, and fill the sizes.
  * members(sizes, least, most)
  *     A bit for each of MEMBERS_STEP sizes that is from `least` to `most`, counted modulo 256.
- * hash_step(most, hasher, part, places, step, out)
+ * begin_step(most, hasher, part, places, step), end_step(most, begun_step, places, step, out)
  *     Hash STEP keys as members of the class `most`.  For places, see place_of().
  * hash_short(texts, at, progress), hash_short_part(texts, part, progress)
  *     Hash the short cells or views from `at` on, or the first short keys of a part that is not
@@ -66,14 +66,20 @@ RL_TARGET static size_t deal(const part *keys, int least, int most, uint8_t plac
  * NULL.  Meanwhile, read the table for earlier parts, and fetch the next part. */
 RL_TARGET RL_INLINE void hash_steps(const int most, const part *keys, const uint8_t *places,
                                     size_t count, progress *shared) {
+    if (count == 0) return;
     progress to = *shared; /* no store can change a local */
-    for (size_t i = 0; i < count; i += STEP) {
+    /* Each step ends the one before it.  The first ends a dummy, which the second overwrites. */
+    begun_step begun = {0};
+    size_t before = 0;
+    for (size_t i = 0; i < count; before = i, i += STEP) {
         for (size_t at = 0; at < to.fetch_bytes; at += 64)
             rl_prefetch(bytes_at(to.unfetched + at, 0));
         to.unfetched += to.fetch_bytes;
-        hash_step(most, to.hasher, keys, places, i, to.hashes);
-        read_table_behind(&to, to.hashes, STEP);
+        end_step(most, begun, places, before, to.hashes);
+        begun = begin_step(most, to.hasher, keys, places, i);
+        read_table_behind(&to, to.hashes, STEP, 1);
     }
+    end_step(most, begun, places, before, to.hashes);
     *shared = to;
 }
 

@@ -69,14 +69,17 @@ RL_INLINE void read_table(progress *to, const size_t count) {
     to->table.out += count, to->unread += count;
 }
 
-/* The same if the hashes before `known` are far enough ahead.  It also fetches the bytes of later
- * ones, which the keys have pushed out of the first-level cache. */
-RL_INLINE void read_table_behind(progress *to, const uint64_t *known, const size_t count) {
+/* The same if the hashes before `known` are far enough ahead.  If it `fetches`, it also fetches the
+ * bytes of later ones, which the keys have pushed out of the first-level cache. */
+RL_INLINE void read_table_behind(progress *to, const uint64_t *known, const size_t count,
+                                 const int fetches) {
     enum { LEAD = 24, LAG = 40 };
     if (known - to->unread < LAG) return;
-    RL_UNROLL(8)
-    for (size_t k = LEAD; k < LEAD + count; k++)
-        rl_prefetch(to->table.bytes + (to->unread[k] >> to->table.shift));
+    if (fetches) {
+        RL_UNROLL(8)
+        for (size_t k = LEAD; k < LEAD + count; k++)
+            rl_prefetch(to->table.bytes + (to->unread[k] >> to->table.shift));
+    }
     read_table(to, count);
 }
 

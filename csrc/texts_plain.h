@@ -91,19 +91,31 @@ RL_INLINE uint32_t members(const uint8_t *sizes, int least, int most) {
     return least <= most ? bits : ~bits;
 }
 
-RL_INLINE void hash_step(const int most, const rl_hasher *hasher, const part *keys,
-                         const uint8_t *places, size_t step, uint64_t *out) {
+typedef struct begun_step {
+    uint64_t hashes[STEP];
+} begun_step;
+
+RL_INLINE begun_step begin_step(const int most, const rl_hasher *hasher, const part *keys,
+                                const uint8_t *places, size_t step) {
+    begun_step begun;
     for (size_t k = 0; k < STEP; k++) {
         const size_t place = place_of(places, step, k);
         const uint8_t *data = bytes_at(keys->starts[place], 0);
         size_t size = keys->ends[place] - keys->starts[place];
         /* A shorter key is hashed again later.  C must not form the address before its start. */
         if (places == NULL && size < (size_t)most / 2) size = (size_t)most / 2;
-        out[place] = most == 8     ? rl_xxh3_4to8(data, size, hasher->seed)
-                     : most == 16  ? rl_xxh3_9to16(data, size, hasher->seed)
-                     : most <= 128 ? rl_xxh3_17to128(data, size, hasher->secret, (size_t)most / 32)
-                                   : rl_xxh3_129to240(data, size, hasher->seed, hasher->secret);
+        begun.hashes[k] =
+            most == 8     ? rl_xxh3_4to8(data, size, hasher->seed)
+            : most == 16  ? rl_xxh3_9to16(data, size, hasher->seed)
+            : most <= 128 ? rl_xxh3_17to128(data, size, hasher->secret, (size_t)most / 32)
+                          : rl_xxh3_129to240(data, size, hasher->seed, hasher->secret);
     }
+    return begun;
+}
+
+RL_INLINE void end_step(const int most, begun_step begun, const uint8_t *places, size_t step,
+                        uint64_t *out) {
+    for (size_t k = 0; k < STEP; k++) out[place_of(places, step, k)] = begun.hashes[k];
 }
 
 /* Without vectors, short keys gain nothing from a loop of their own. */

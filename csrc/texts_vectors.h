@@ -202,26 +202,33 @@ RL_TARGET RL_INLINE uint32_t members(const uint8_t *sizes, int least, int most) 
 
 /* --- keys of one class ----------------------------------------------------------------------- */
 
-RL_TARGET RL_INLINE void hash_step(const int most, const rl_hasher *hasher, const part *keys,
-                                   const uint8_t *places, size_t step, uint64_t *out) {
-    size_t own[STEP];
+typedef lanes begun_step; /* the words of `unfinished` */
+
+RL_TARGET RL_INLINE begun_step begin_step(const int most, const rl_hasher *hasher, const part *keys,
+                                          const uint8_t *places, size_t step) {
     addresses starts, ends, size_bytes;
     RL_UNROLL(8)
     for (size_t k = 0; k < STEP; k++) {
-        own[k] = place_of(places, step, k);
-        starts.of[k] = keys->starts[own[k]], ends.of[k] = keys->ends[own[k]];
-        size_bytes.of[k] = (uintptr_t)(keys->sizes + own[k]);
+        const size_t place = place_of(places, step, k);
+        starts.of[k] = keys->starts[place], ends.of[k] = keys->ends[place];
+        size_bytes.of[k] = (uintptr_t)(keys->sizes + place);
     }
     const lanes sizes = places != NULL ? bits_and(words_at(size_bytes, 0, 4), all(0xFF))
                                        : minus(load(keys->ends + step), load(keys->starts + step));
     const uint64_t seed = hasher->seed;
-    const lanes h =
+    const unfinished h =
         most == 8
             ? xxh3_to_8(seed, join_halves(words_at(starts, 0, 4), words_at(ends, -4, 4)), sizes)
         : most == 16  ? xxh3_to_16(seed, words_at(starts, 0, 8), words_at(ends, -8, 8), sizes)
         : most <= 128 ? xxh3_to_128(hasher->secret, starts, ends, sizes, most / 32)
                       : xxh3_to_240(seed, hasher->secret, starts, ends, sizes);
-    if (places != NULL) scatter(out, own, h);
+    return h.words;
+}
+
+RL_TARGET RL_INLINE void end_step(const int most, begun_step words, const uint8_t *places,
+                                  size_t step, uint64_t *out) {
+    const lanes h = finish(most == 8 ? ending_to_8(words) : ending_from_9(words));
+    if (places != NULL) scatter(out, places + step, h);
     else store(out + step, h);
 }
 
@@ -252,25 +259,25 @@ RL_TARGET RL_INLINE int are_within(lanes sizes, uint64_t least, uint64_t count) 
 
 /* The hashes of the keys from `i` on, which have up to 16 bytes.  `first` has their first 8 bytes,
  * and `last` the last 8 bytes of those that have more. */
-RL_TARGET RL_INLINE lanes hash_to_16(uint64_t seed, lanes first, lanes last, lanes sizes, size_t i,
-                                     recent_lines *lines) {
+RL_TARGET RL_INLINE unfinished hash_to_16(uint64_t seed, lanes first, lanes last, lanes sizes,
+                                          size_t i, recent_lines *lines) {
     enum { KEYS_MORE = 64 };
     const int is_calm = i >= lines->mixed_until;
     if (is_calm && are_within(sizes, 9, 8)) return xxh3_to_16(seed, first, last, sizes);
     const lanes words = join_halves(first, left_by(first, minus(all(64), left(sizes, 3))));
-    lanes h = xxh3_to_8(seed, words, sizes);
+    unfinished h = xxh3_to_8(seed, words, sizes);
     if (is_calm && are_within(sizes, 5, 4)) return h;
     const flags are_tiny = are_above(all(4), sizes);
-    h = choose(are_above(sizes, all(8)), xxh3_to_16(seed, first, last, sizes), h);
+    h = choose_line(are_above(sizes, all(8)), xxh3_to_16(seed, first, last, sizes), h);
     const int is_even = are_within(sizes, 9, 8) | are_within(sizes, 5, 4);
     lines->mixed_until = is_even ? lines->mixed_until : i + KEYS_MORE;
     lines->tiny_until = bits_of(are_tiny) == 0 ? lines->tiny_until : i + KEYS_MORE;
-    return i < lines->tiny_until ? choose(are_tiny, xxh3_to_3(seed, first, sizes), h) : h;
+    return i < lines->tiny_until ? choose_line(are_tiny, xxh3_to_3(seed, first, sizes), h) : h;
 }
 
 /* The same for keys that begin cells of 16 bytes, whose other bytes are ignored. */
-RL_TARGET RL_INLINE lanes hash_cells(uint64_t seed, lanes low, lanes high, lanes sizes, size_t i,
-                                     recent_lines *lines) {
+RL_TARGET RL_INLINE unfinished hash_cells(uint64_t seed, lanes low, lanes high, lanes sizes,
+                                          size_t i, recent_lines *lines) {
     const lanes bits = left(sizes, 3);
     const lanes last =
         bits_or(right_by(low, minus(bits, all(64))), left_by(high, minus(all(128), bits)));
@@ -290,10 +297,14 @@ RL_TARGET RL_INLINE size_t short_keys(const int source, const rl_texts *texts, c
     const lanes low_mask = right_by(all(UINT64_MAX), all(width < 8 ? 64 - 8 * width : 0));
     const lanes high_mask = right_by(all(UINT64_MAX), all(128 - 8 * width));
     recent_lines lines = {0, 0};
+    /* The first step finishes a dummy, whose hashes the second step overwrites. */
+    unfinished before = ending_from_9(all(0));
+    uint64_t *hashes_before = to.hashes;
     size_t i = 0;
     for (; i < count; i += STEP) {
         addresses starts, ends;
-        lanes low, high, h;
+        lanes low, high;
+        unfinished h;
         RL_UNROLL(8)
         for (size_t k = 0; k < STEP; k++) {
             starts.of[k] =
@@ -304,11 +315,13 @@ RL_TARGET RL_INLINE size_t short_keys(const int source, const rl_texts *texts, c
         for (size_t at = 0; at < 16 * STEP; at += 64)
             rl_prefetch(bytes_at(starts.of[0], AHEAD_BYTES + at));
         if (source == SHORT_PART) {
-            const lanes sizes = minus(load(keys->starts + i + 1), load(keys->starts + i));
+            const lanes from = load(keys->starts + i), until = load(keys->starts + i + 1);
+            const lanes sizes = minus(until, from);
             const int are_short = are_within(sizes, 9, 8) || are_within(sizes, 5, 4) ||
                                   are_within(bits_or(sizes, minus(all(16), sizes)), 0, 32);
             if (RL_UNLIKELY(!are_short)) break;
-            h = hash_to_16(seed, words_at(starts, 0, 8), words_at(ends, -8, 8), sizes, i, &lines);
+            h = hash_to_16(seed, near_words_at(starts, from, 0, starts.of[0]),
+                           near_words_at(ends, until, -8, starts.of[0]), sizes, i, &lines);
         } else if (source == SHORT_VIEWS) {
             split_cells(items + 16 * i, &low, &high);
             const lanes sizes = bits_and(low, all(UINT32_MAX));
@@ -328,9 +341,11 @@ RL_TARGET RL_INLINE size_t short_keys(const int source, const rl_texts *texts, c
                     ? xxh3_to_16(seed, low, high, all(16))
                     : hash_cells(seed, low, high, sizes_of_padded(low, high), i, &lines);
         }
-        store(to.hashes + i, h);
-        read_table_behind(&to, to.hashes + i, STEP);
+        store(hashes_before, finish(before));
+        read_table_behind(&to, hashes_before, STEP, STEP < 8); /* eight loads hide their misses */
+        before = h, hashes_before = to.hashes + i;
     }
+    if (i > 0) store(hashes_before, finish(before));
     *shared = to;
     return i - i % PART_STEP;
 }
@@ -349,8 +364,8 @@ RL_TARGET static RL_NOINLINE size_t hash_short(const rl_texts *texts, size_t at,
     return short_keys(SHORT_CELLS, texts, items, NULL, count - count % PART_STEP, to);
 }
 
-/* Eight bytes are loaded from each start, and before each end.  If the part begins far enough from
- * both ends of the data, no run of short keys makes those loads leave it. */
+/* A step loads up to 8 bytes before its first key, and 16 bytes for each key from there on.  If the
+ * part begins far enough from both ends of the data, no run of short keys makes a load leave it. */
 RL_TARGET static RL_NOINLINE size_t hash_short_part(const rl_texts *texts, const part *keys,
                                                     progress *to) {
     if (texts->layout != RL_TEXTS_OFFSETS) return 0;

@@ -5,13 +5,37 @@
 #include "lanes.h"
 #include "xxh3.h"
 
-RL_TARGET RL_INLINE lanes avalanche(lanes h) {
-    h = times(bits_xor(h, right(h, 37)), RL_XXH3_PRIME_1);
-    return bits_xor(h, right(h, 32));
+/* Every line ends with a product and a shift, which have to wait for all of the line.  A loop
+ * leaves them to its next step, because instructions that wait fill the processor's scheduler. */
+typedef struct unfinished {
+    lanes words, factors, shifts;
+} unfinished;
+
+RL_TARGET RL_INLINE lanes finish(unfinished h) {
+    const lanes products = times_lanes(h.words, h.factors);
+    return bits_xor(products, right_by(products, h.shifts));
+}
+
+/* The end of the line for 4 to 8 bytes, and that of all lines for longer keys. */
+RL_TARGET RL_INLINE unfinished ending_to_8(lanes words) {
+    return (unfinished){words, all(RL_XXH3_PRIME_2), all(28)};
+}
+
+RL_TARGET RL_INLINE unfinished ending_from_9(lanes words) {
+    return (unfinished){words, all(RL_XXH3_PRIME_1), all(32)};
+}
+
+RL_TARGET RL_INLINE unfinished choose_line(flags where, unfinished yes, unfinished no) {
+    return (unfinished){choose(where, yes.words, no.words), choose(where, yes.factors, no.factors),
+                        choose(where, yes.shifts, no.shifts)};
+}
+
+RL_TARGET RL_INLINE unfinished avalanche(lanes h) {
+    return ending_from_9(bits_xor(h, right(h, 37)));
 }
 
 /* rl_xxh3_0() and rl_xxh3_1to3(), from the keys' first eight bytes. */
-RL_TARGET RL_INLINE lanes xxh3_to_3(uint64_t seed, lanes first, lanes sizes) {
+RL_TARGET RL_INLINE unfinished xxh3_to_3(uint64_t seed, lanes first, lanes sizes) {
     const lanes byte = all(0xFF);
     const lanes middle = bits_and(right_by(first, left(right(sizes, 1), 3)), byte);
     const lanes last = bits_and(right_by(first, left(minus(sizes, all(1)), 3)), byte);
@@ -20,19 +44,17 @@ RL_TARGET RL_INLINE lanes xxh3_to_3(uint64_t seed, lanes first, lanes sizes) {
     h = choose(are_equal(sizes, all(0)), all(seed ^ RL_XXH3_0_FLIP),
                bits_xor(h, all(RL_XXH3_1TO3_FLIP + seed)));
     h = times(bits_xor(h, right(h, 33)), RL_XXH_PRIME64_2);
-    h = times(bits_xor(h, right(h, 29)), RL_XXH_PRIME64_3);
-    return bits_xor(h, right(h, 32));
+    return (unfinished){bits_xor(h, right(h, 29)), all(RL_XXH_PRIME64_3), all(32)};
 }
 
 /* rl_xxh3_4to8(), from words whose halves are the keys' first and last four bytes. */
-RL_TARGET RL_INLINE lanes xxh3_to_8(uint64_t seed, lanes words, lanes sizes) {
-    lanes h = times(rotated_word(rl_xxh3_word_keys_init(seed), words), RL_XXH3_PRIME_2);
-    h = times(bits_xor(h, plus(right(h, 35), sizes)), RL_XXH3_PRIME_2);
-    return bits_xor(h, right(h, 28));
+RL_TARGET RL_INLINE unfinished xxh3_to_8(uint64_t seed, lanes words, lanes sizes) {
+    const lanes h = times(rotated_word(rl_xxh3_word_keys_init(seed), words), RL_XXH3_PRIME_2);
+    return ending_to_8(bits_xor(h, plus(right(h, 35), sizes)));
 }
 
 /* rl_xxh3_9to16(), from the keys' first and last eight bytes. */
-RL_TARGET RL_INLINE lanes xxh3_to_16(uint64_t seed, lanes first, lanes last, lanes sizes) {
+RL_TARGET RL_INLINE unfinished xxh3_to_16(uint64_t seed, lanes first, lanes last, lanes sizes) {
     const lanes swap = all_16(_mm_setr_epi8(7, 6, 5, 4, 3, 2, 1, 0, 15, 14, 13, 12, 11, 10, 9, 8));
     first = bits_xor(first, all(RL_XXH3_9TO16_FLIP_LOW + seed));
     last = bits_xor(last, all(RL_XXH3_9TO16_FLIP_HIGH - seed));
@@ -72,8 +94,8 @@ RL_TARGET RL_INLINE lanes size_products(lanes sizes) {
 }
 
 /* rl_xxh3_17to128().  `pairs` is a constant. */
-RL_TARGET RL_INLINE lanes xxh3_to_128(const uint8_t *secret, addresses starts, addresses ends,
-                                      lanes sizes, const int pairs) {
+RL_TARGET RL_INLINE unfinished xxh3_to_128(const uint8_t *secret, addresses starts, addresses ends,
+                                           lanes sizes, const int pairs) {
     lanes h = size_products(sizes), sums[2] = {all(0), all(0)};
     const int wide = pairs / 2 * 32; /* so many bytes at each end are mixed 32 at a time */
     RL_UNROLL(2)
@@ -88,14 +110,14 @@ RL_TARGET RL_INLINE lanes xxh3_to_128(const uint8_t *secret, addresses starts, a
 }
 
 /* rl_xxh3_129to240().  While others go on, a key that has ended mixes its end again, in vain. */
-RL_TARGET RL_INLINE lanes xxh3_to_240(uint64_t seed, const uint8_t *secret, addresses starts,
-                                      addresses ends, lanes sizes) {
+RL_TARGET RL_INLINE unfinished xxh3_to_240(uint64_t seed, const uint8_t *secret, addresses starts,
+                                           addresses ends, lanes sizes) {
     const __m128i seeds = _mm_set_epi64x((int64_t)(0 - seed), (int64_t)seed);
 #define SEEDED(at) _mm_add_epi64(SECRET_16(rl_xxh3_default_secret + (at)), seeds)
     lanes sums[2] = {all(0), all(0)};
     RL_UNROLL(1)
     for (int at = 0; at < 128; at += 32) mix_32(sums, starts, at, secret + at, secret + at + 16);
-    lanes h = avalanche(plus(size_products(sizes), add_neighbours(sums[0], sums[1])));
+    lanes h = finish(avalanche(plus(size_products(sizes), add_neighbours(sums[0], sums[1]))));
     h = plus(h, mix_16(ends, -16, SEEDED(119)));
     for (size_t end = 144;; end += 16) {
         const flags goes_on = are_above(sizes, all(end - 1));

@@ -143,6 +143,15 @@ REDUCE(min_f64, m512d, double, f64, __builtin_inf(), <)
 #define _mm512_mask_reduce_min_pd emulated_min_f64
 #define _mm512_broadcast_i64x2 _mm512_broadcast_i32x4
 
+static inline __m512i emulated_shuffle_32(__m512i old, unsigned mask, __m512i x, unsigned from) {
+    const Lanes given = {.m512i = x};
+    Lanes to = {.m512i = old};
+    EACH_LANE(16, mask) to.u32[lane] = given.u32[lane / 4 * 4 + (from >> lane % 4 * 2 & 3)];
+    return to.m512i;
+}
+#undef _mm512_mask_shuffle_epi32
+#define _mm512_mask_shuffle_epi32 emulated_shuffle_32
+
 #undef _mm512_mask_srli_epi64
 #define _mm512_mask_srli_epi64(old, mask, x, bits) \
     _mm512_mask_mov_epi64(old, mask, _mm512_srli_epi64(x, bits))
