@@ -7,6 +7,7 @@ import bisect
 import contextlib
 import copy
 import dataclasses
+import functools
 import gc
 import heapq
 import json
@@ -633,17 +634,89 @@ class Scores:
         ("it.judge = 'bob'", True),
         ("it.points = {}", True),
         ("del it.points", True),
+        ("it.points.pop('ann')", True),
+        ("it.points['ann'] += 1", True),
+        ("it.points['bob'] += 1", True),
     ],
 )
-def test_a_query_of_a_class_with_snapshot_may_assign_only_to_caches(step, is_change):
+def test_a_query_of_a_class_with_snapshot_may_change_only_caches(step, is_change):
     (stored := Stored(Model(Scores, ""))).do(lambda it: it.points.update(ann=1))
     assert stored.is_refused(lambda it: exec(step, globals(), {"it": it})) == is_change
     assert stored.loaded().snapshot() == ({"ann": 1}, 1000, 0, None, 0.0)
 
 
-def test_a_query_may_fill_a_cache_although_no_two_snapshots_are_equal():
+@pytest.mark.parametrize(
+    ("step", "is_change"), [("it.points['bob']", False), ("it.points.pop('ann')", True)]
+)
+def test_a_query_is_checked_although_no_two_snapshots_are_equal(step, is_change):
+    (stored := Stored(Model(Scores, ""))).do(lambda it: it.points.update(ann=1))
+    stored.do(lambda it: setattr(it, "stamp", 1.0))
+    assert stored.is_refused(lambda it: exec(step, globals(), {"it": it})) == is_change
+
+
+def test_a_query_may_change_a_cache_while_the_second_in_the_snapshot_ends(monkeypatch):
     (stored := Stored(Model(Scores, ""))).do(lambda it: setattr(it, "stamp", 1.0))
+    seconds = iter([1.0, 2.0, 2.0, 3.0])
+    monkeypatch.setattr(time, "perf_counter", lambda: next(seconds, 3.0))
     assert not stored.is_refused(lambda it: setattr(it, "is_dirty", False))
+
+
+class Graph:
+    """It stands for a library's object, which keeps a view of itself once that was used."""
+
+    def __init__(self) -> None:
+        self.edges = defaultdict(list, a=["b"])
+        self.recent, self.jobs = OrderedDict(a=1, b=2), deque([Job(1), Job(2)])
+        self.seen, self.bits, self.mean = {1}, bytearray(2), float("nan")
+        self.root = self
+
+    @functools.cached_property
+    def view(self) -> tuple[Graph]:
+        return (self,)
+
+
+class Pickled:
+    def __init__(self) -> None:
+        self.graph = Graph()
+
+    def snapshot(self) -> bytes:
+        return pickle.dumps(vars(self))
+
+    def restore(self, state: bytes) -> None:
+        vars(self).update(pickle.loads(state))
+
+    @functools.cached_property
+    def size(self) -> int:
+        return len(self.graph.edges)
+
+    @command
+    def run(self) -> None:
+        STEPS[-1](self)
+
+    @query
+    def look(self) -> str:
+        return str(STEPS[-1](self))
+
+
+@pytest.mark.parametrize(
+    ("step", "is_change"),
+    [
+        ("it.size, it.graph.view, it.graph.edges['z']", False),
+        ("it.graph.jobs.pop()", True),
+        ("it.graph.jobs[0].notes.append('x')", True),
+        ("it.graph.edges['z'].append('a')", True),
+        ("it.graph.edges['a'].clear()", True),
+        ("it.graph.recent.move_to_end('a')", True),
+        ("it.graph.seen.add(2)", True),
+        ("it.graph.bits[0] = 1", True),
+        ("it.graph.mean = 1.0", True),
+        ("it.graph.holder = 'ann'", True),
+        ("it.holder = 'ann'", True),
+    ],
+)
+def test_a_query_may_read_a_pickled_object_but_not_change_it(step, is_change):
+    (stored := Stored(Model(Pickled, ""))).do(lambda it: it.graph.seen.add(0))
+    assert stored.is_refused(lambda it: exec(step, globals(), {"it": it})) == is_change
 
 
 class Indexed:
