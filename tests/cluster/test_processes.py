@@ -250,14 +250,14 @@ class Counter:
         return self.total
 
 async def opened():
-    return await aio.own(HOSTS, PATH, "a", partitions=4)
+    return await aio.own(HOSTS, PATH, "a", partitions=4, timeout=40)
 
 if STYLE == "asyncio":
     loop = asyncio.new_event_loop()
     owner = loop.run_until_complete(opened())
     threading.Thread(target=loop.run_forever, daemon=True).start()
 else:
-    owner = live.own(HOSTS, PATH, "a", partitions=4)
+    owner = live.own(HOSTS, PATH, "a", partitions=4, timeout=40)
 cache = live.announce(HOSTS, PATH + "-ring", "a")
 cache.update("a")
 while not (owner.ready and cache.announced):
