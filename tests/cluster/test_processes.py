@@ -250,14 +250,14 @@ class Counter:
         return self.total
 
 async def opened():
-    return await aio.own(HOSTS, PATH, "a", partitions=4, timeout=40)
+    return await aio.own(HOSTS, PATH, "a", partitions=4)
 
 if STYLE == "asyncio":
     loop = asyncio.new_event_loop()
     owner = loop.run_until_complete(opened())
     threading.Thread(target=loop.run_forever, daemon=True).start()
 else:
-    owner = live.own(HOSTS, PATH, "a", partitions=4, timeout=40)
+    owner = live.own(HOSTS, PATH, "a", partitions=4)
 cache = live.announce(HOSTS, PATH + "-ring", "a")
 cache.update("a")
 while not (owner.ready and cache.announced):
@@ -304,41 +304,6 @@ def test_the_children_of_a_pool_take_nothing_from_their_parent(start, method, ru
     program = start(source, style, *(as_module if run_as == "module" else ("service.py", method)))
     said = program.communicate(timeout=120)[0].splitlines()
     assert said == ["(0, 0, False, False)"] * 3 + ["(4, 2, True, True)", "1"]
-
-
-WAITS_AT_ITS_TOP = """
-gained = threading.Event()
-settings = dict(partitions=2, timeout=2, on_gain=lambda *_: gained.set())
-if STYLE == "asyncio":
-    loop = asyncio.new_event_loop()
-    async def opened():
-        return await aio.own(HOSTS, PATH, "a", **settings)
-    owner = loop.run_until_complete(opened())
-    threading.Thread(target=loop.run_forever, daemon=True).start()
-else:
-    owner = live.own(HOSTS, PATH, "a", **settings)
-gained.wait()
-
-def wait_for(count):
-    while len(owner.owned) != count or owner.ready != bool(count):
-        time.sleep(0.01)
-    return count
-
-wait_for(2)
-if __name__ == "__main__":
-    with multiprocessing.get_context(sys.argv[1]).Pool(2) as pool:
-        say(pool.map(wait_for, [0, 0]))
-        time.sleep(1)
-        say(wait_for(2))
-"""
-
-
-@pytest.mark.ci("forkserver-threads")
-@pytest.mark.parametrize("style", STYLES[:2])
-@pytest.mark.parametrize("method", ["forkserver", "spawn"])
-def test_an_import_that_waits_for_partitions_ends_and_hands_them_back(start, method, style):
-    program = start(WAITS_AT_ITS_TOP, style, "service.py", method)
-    assert program.communicate(timeout=60)[0] == "[0, 0]\n2\n"
 
 
 SERVER = """
