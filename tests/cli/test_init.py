@@ -260,6 +260,18 @@ def test_certificates_last_as_long_as_their_authority_unless_the_folder_has_days
     assert days_left(folder / "eu-1/node.pem") == 3650
 
 
+@pytest.mark.parametrize(("given", "shown"), [(820, 820), (1, 1), (365, None), (3650, None)])
+def test_a_certificate_shows_the_days_that_a_rebuild_keeps(run, folder, given, shown):
+    run("init", "orders", "--days", str(given))
+    assert issuing.chosen_days((folder / "eu-1/node.pem").read_bytes()) == shown
+
+
+def test_the_days_of_another_issuer_are_not_kept(folder):
+    end_the_authority(folder, 999, authority.common_name("own"))
+    signer = issuing.Signer((folder / "ca.key").read_bytes(), (folder / "ca.pem").read_bytes())
+    assert issuing.chosen_days(signer.issue(issuing.new_key(), ["eu-1"], 90)) is None
+
+
 @pytest.mark.parametrize("days", ["0", "true", '"820"', "3651"])
 def test_bad_days_in_the_folder_are_refused(refused, folder, days):
     path = folder / "nodes.toml"
