@@ -9,9 +9,9 @@ import struct
 import sys
 import sysconfig
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from types import ModuleType
-from typing import Any
+from typing import Any, get_args
 
 import numpy as np
 import pyarrow as pa
@@ -38,6 +38,7 @@ from ringleader.errors import (
     KeyTypeError,
     RingleaderError,
 )
+from ringleader.keys import Key, KeyColumn
 
 BLOCK = 1024
 
@@ -153,6 +154,12 @@ def test_one_text_has_the_same_bytes_in_every_container(keys: ModuleType, name: 
     assert not column.is_words
     assert column.tolist() == expected
     assert column.tolist(3, 7) == expected[3:7]
+
+
+def test_programs_can_look_into_the_public_types_of_keys() -> None:
+    assert all(isinstance(key, Key) for key in ("a", b"a", bytearray(1), memoryview(b"a"), 1))
+    assert str in get_args(Key)
+    assert Iterable[Key] in get_args(KeyColumn)
 
 
 @pytest.mark.parametrize("name", TEXT_CONTAINERS)
