@@ -218,7 +218,7 @@ def _members(owner: Definition, entry: Entry) -> dict[str, Definition]:
         if not found:
             raise LookupError(f"{entry.path}.{name} is listed as public, but it is not defined")
         # An override without a docstring keeps the promise of the method that it overrides.
-        member = next((each for each in found if each.doc), found[0])
+        member = owner.as_checked(next((each for each in found if each.doc), found[0]))
         if name not in entry.without.split() and (entry.members != ALL or source.is_public(member)):
             members[name] = member
     return members

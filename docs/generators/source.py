@@ -67,6 +67,17 @@ class Definition:
         """All definitions of a member of a class, beginning with the one that takes effect."""
         return [each.members[name] for each in self.lineage if name in each.members]
 
+    def as_checked(self, member: Definition) -> Definition:
+        """A kernel's method, with the signature that a subclass gives it for type checkers.
+
+        A stub cannot name the classes of the layers above it, such as `Node`.
+        """
+        if member.module.path.suffix == ".pyi":
+            for node in (node for each in self.lineage for node in statements(each.node.body)):
+                if isinstance(node, Function) and node.name == member.name.rpartition(".")[2]:
+                    return member if decorators(node) else replace(member, node=node)
+        return member
+
 
 @dataclass(eq=False)
 class Module:

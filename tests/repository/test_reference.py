@@ -80,6 +80,11 @@ def test_the_source_is_read_as_python_runs_it(reference: api.Reference) -> None:
                 assert re.search(rf"[( *]{parameter}\b", shown), f"{item.path}: {parameter}"
 
 
+def test_a_compiled_method_is_shown_with_its_public_types(reference: api.Reference) -> None:
+    ring = next(item for item in reference.items if item.path == "ringleader.HashRing")
+    assert signature("node", ring.members["node"]) == "def node(name: str) -> Node"
+
+
 def test_no_two_headings_of_a_page_have_the_same_anchor() -> None:
     for path in [*REFERENCE.glob("api/*.md"), REFERENCE / "cli.md"]:
         headings = re.findall(r"^##+ (.*)", path.read_text(encoding="utf-8"), re.M)
