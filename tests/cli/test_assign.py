@@ -288,7 +288,7 @@ def test_a_byte_order_mark_is_no_part_of_the_first_key(run: Run, key_type: str) 
     Path("k.txt").write_bytes(b"\xef\xbb\xbf7\r\n8\r\n")
     args = ["assign", "k.txt", "--nodes", NODES, "-o", "o.parquet", "--key-type", key_type]
     assert run(*args).exit_code == 0
-    keys = {"text": ["7", "8"], "int": [7, 8], "bytes": [b"\xef\xbb\xbf7", b"8"]}
+    keys = {"text": ["7", "8"], "int": [7, 8], "bytes": [b"7", b"8"]}
     assert table_of("o.parquet").column("key").to_pylist() == keys[key_type]
 
 

@@ -432,7 +432,7 @@ def test_a_decimal_comma_is_treated_as_a_point(run):
     assert placed(run, "- --column id", data)[0] == expected(*others)
 
 
-@pytest.mark.parametrize("encoding", ["utf-16", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
 def test_keys_as_written_are_decoded_by_their_mark(run, encoding):
     data = "1.23457E+11\r\né\r\n".encode(encoding)
     assert "--key-type bytes" in refusal(run, "-", data)
