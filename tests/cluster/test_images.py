@@ -5,11 +5,13 @@ import time
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from cluster.processes import Cluster, wait_until
 from cluster.releases import LAST, release
 from hiredis import ReplyError
 from support import volumes
 
+from ringleader.cli.app import app
 from ringleader.runtime.datadir import addresses, counters
 
 pytestmark = pytest.mark.soak
@@ -95,60 +97,59 @@ def test_all_volumes_are_restored(tmp_path: Path, is_one_gone: bool) -> None:
             wait_until(lambda it=directory: not addresses.is_copy(it), "the doubt ends")
 
 
-@pytest.mark.ci("raft-last", "paxos-last")
-@pytest.mark.parametrize("moment", ["last", "after a restart", "first"])
-@pytest.mark.parametrize("consensus", ["raft", "paxos"])
-def test_the_latest_image_may_start_at_any_moment(
-    tmp_path: Path, consensus: str, moment: str
-) -> None:
-    with Cluster(tmp_path / "c", settings={"shards": 1, "consensus": consensus}) as cluster:
-        older, late = ("eu-1", "eu-2"), cluster.nodes["eu-3"]
+@pytest.mark.ci
+def test_a_later_node_keeps_the_writes_that_restored_nodes_lack(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "c", settings={"shards": 1}) as cluster:
+        older, later = ("eu-1", "eu-2"), cluster.nodes["eu-3"].directory
         cluster.start()
         cluster.healthy("eu-1")
-        cluster.pause("eu-2")
-        images = {"eu-1": snapshot(cluster, "eu-1")}
-        cluster.kill("eu-1")  # or eu-1 could hear eu-2 later than the image of eu-2 says
-        images["eu-2"] = snapshot(cluster, "eu-2")
-        cluster.start("eu-1")
-        wait_until(lambda: cluster.call("eu-3", "MSET", "k", "old", "only", 1), "it writes")
+        cluster.stop(*older)
+        images = {name: snapshot(cluster, name) for name in older}
+        cluster.start(*older)
+        wait_until(lambda: cluster.call("eu-3", "SET", "k", "v", db=3), "a database opens")
+        for number in range(50):
+            wait_until(lambda it=number: cluster.call("eu-3", "SET", it, "v"), "it writes")
         for name in older:
             write_until_heard(cluster, name, "eu-3")
         cluster.call("eu-3", "BGREWRITEAOF")
-        wait_until(lambda: any(late.directory.rglob("*.snapshot")), "the shard has a snapshot")
+        wait_until(lambda: len([*later.rglob("*.snapshot")]) >= 2, "both databases have a snapshot")
         cluster.kill()
         for name, image in images.items():
             volumes.restore(image, cluster.nodes[name].directory)
-        if moment == "first":
-            cluster.launch("eu-3")
-            wait_until(lambda: cluster.connect("eu-3").close() is None, "it listens")
-        since_ms = time.time() * 1000
-
-        def has_elected(directory: Path) -> bool:
-            leaders = counters.read(directory).leaders.values()
-            return sum(it.elected > since_ms for it in leaders) == 2
-
         cluster.start(*older)
-        wait_until(lambda: cluster.call("eu-1", "SET", "k", "new"), "the older images write")
-        if moment != "first":  # or the later image would keep its replica of the map
-            for directory in (cluster.nodes[name].directory for name in older):
-                wait_until(lambda it=directory: has_elected(it), "both groups have a leader")
-        if moment == "after a restart":
-            cluster.stop(*older)
-            cluster.launch(*older)
-        if moment != "first":
-            cluster.launch("eu-3")
-            wait_until(lambda: said(cluster, "eu-3", "the refetch is complete"), "it refetches")
+        cluster.launch("eu-3")
+        for name in older:
+            wait_until(lambda it=name: said(cluster, it, NOTICED), f"{name} meets its witness")
+        cluster.stop()
+        options = ("--accept-loss", "--from-dir", str(later))
+        saved = CliRunner().invoke(app, ["backup", str(tmp_path / "later.backup"), *options])
+        assert "52 keys in 1 shard and 1 database" in saved.output
+
+
+def test_a_mistaken_restore_of_two_nodes_can_be_undone(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "c", settings={"shards": 1}) as cluster:
+        older, first = ("eu-1", "eu-2"), cluster.nodes["eu-1"].directory
+        cluster.start()
         cluster.healthy("eu-1")
-
-        def values(name: str) -> list[object]:
-            with cluster.connect(name) as client:
-                client.call("READONLY")
-                return [client.call("GET", key) for key in ("k", "only")]
-
-        due = [b"new", b"1" if moment == "first" else None]
-        wait_until(lambda: all(values(name) == due for name in cluster.nodes), "all are equal")
-        kept = [len([*it.directory.glob("log.replaced-*")]) for it in cluster.nodes.values()]
-        assert kept == [0, 0, moment != "first"]
+        cluster.stop(*older)
+        images = {name: snapshot(cluster, name) for name in older}
+        cluster.start(*older)
+        wait_until(lambda: cluster.call("eu-1", "SET", "k", "latest"), "it writes")
+        for name in older:
+            write_until_heard(cluster, name, "eu-3")
+        cluster.stop()
+        latest = shutil.copytree(first, tmp_path / "latest")
+        for name, image in images.items():
+            volumes.restore(image, cluster.nodes[name].directory)
+        cluster.start(*older)
+        write_until_heard(cluster, "eu-1", "eu-2")
+        cluster.stop()
+        volumes.restore(latest, first)
+        cluster.start("eu-1", "eu-3")
+        cluster.launch("eu-2")
+        wait_until(lambda: said(cluster, "eu-2", NOTICED), "the two histories meet")
+        cluster.healthy("eu-1")
+        assert cluster.call("eu-2", "GETSET", "k", "next") == b"latest"
 
 
 def test_a_rollback_and_a_second_upgrade_raise_no_doubt(tmp_path: Path) -> None:

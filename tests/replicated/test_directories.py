@@ -154,36 +154,6 @@ def test_a_snapshot_of_a_volume_does_not_outvote_the_only_copy(
         assert cluster.start("a").get(timeout=TIMEOUT_S).add(15) == 130
 
 
-@BOTH
-def test_a_member_gives_up_what_two_restored_ones_have_gone_on_without(
-    tmp_path: Path, consensus: str
-) -> None:
-    with running(tmp_path, consensus=consensus) as cluster:
-        count_to_115(cluster)
-        images = {it: shutil.copytree(tmp_path / it, tmp_path / f"{it}.image") for it in "ab"}
-        for name in "abc":
-            cluster.start(name)
-        assert cluster["c"].get(timeout=TIMEOUT_S).add(1000) == 1115
-        for name, image in images.items():
-            own = counters.read(image).own.get("c", 0)
-            wait_for(
-                lambda name=name, own=own: (
-                    counters.read(tmp_path / "c").heard.get(name, counters.Heard()).counter > own
-                ),
-                f"c hears {name}",
-            )
-        cluster.stop()
-        for name, image in images.items():
-            volumes.restore(image, tmp_path / name)
-            cluster.start(name)
-        assert cluster["a"].get(timeout=TIMEOUT_S).add(15) == 130
-        cluster.start("c")
-        wait_for(lambda: any((tmp_path / "c").glob("log.replaced-*")), "c refetches")
-        wait_for(lambda: not cluster["c"].status()["problems"], "c has its replicas again")
-        cluster.stop("a")
-        assert cluster["c"].get(timeout=TIMEOUT_S).add(1) == 131
-
-
 def test_no_command_waits_for_the_counters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hanging, resume = set[Path](), threading.Event()
 

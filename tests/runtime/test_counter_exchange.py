@@ -3,7 +3,7 @@
 import asyncio
 import errno
 import shutil
-from collections.abc import Callable, Iterator, Set
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,15 +11,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.runtime.counter_exchange import PREFIX, CounterExchange
 from ringleader.runtime.datadir import counters, disks
-from ringleader.runtime.datadir.about import About, groups_in
-from ringleader.runtime.datadir.counters import CounterRecord, Heard, Leaders
+from ringleader.runtime.datadir.about import About
+from ringleader.runtime.datadir.counters import CounterRecord, Heard
 from ringleader.runtime.peers.codec import Hello
 
 STORED = Path(__file__).parents[1] / "vectors" / "counters-1.json"
-GROUPS = {0, SHARDS_MAX - 1, SHARDS_MAX, CELL_GROUP}
 
 
 class Node:
@@ -33,7 +31,6 @@ class Node:
         self.wall_s, self.batch_count, self.write_count = 1e9, 0, 0
         self.is_full = self.is_old = False
         self.doubts: list[str] = []
-        self.given_up: list[Set[int]] = []
         self.links: set[str] = set()
         self.logger = Mock()
         world.nodes[name] = self
@@ -53,48 +50,14 @@ class Node:
         self.peers: Any = SimpleNamespace(
             host=host,
             loop=world.loop,
-            name=self.name,
-            hello=SimpleNamespace(gone_on={}, is_copy=False, repeat=self.repeat),
-            announce=lambda: self.announced.update(self.links),
             names=[name for name in "abc" if name != self.name],
             dialer=SimpleNamespace(epoch=1),
             connected=self.links.__contains__,
             send_data=lambda name, data: world.nodes[name].exchange.receive(self.name, data),
         )
-        self.announced: set[str] = set()
-        voters = SimpleNamespace(voters=("a", "b", "c"))
-        self.cores = {
-            it: SimpleNamespace(id=self.name, term=1, vote=None, leader=None, membership=voters)
-            for it in GROUPS
-        }
-        self.running = {it: Mock(core=core, is_voter=False) for it, core in self.cores.items()}
         self.exchange = CounterExchange(
-            self.directory,
-            self.disk,
-            self.peers,
-            self.running,
-            self.logger,
-            on_behind=self.doubt,
-            on_given_up=self.give_up,
-            wake=lambda: None,
+            self.directory, self.disk, self.peers, self.logger, self.doubt, lambda: None
         )
-
-    def follow(self, groups: Set[int] = GROUPS, *, has_voted: bool = True) -> None:
-        """Let some groups find a leader."""
-        for core in map(self.cores.__getitem__, groups):
-            core.leader = "a"
-            if has_voted:
-                core.term, core.vote = core.term + 1, "a"
-
-    def give_up(self, peer: str, groups: Set[int], done: Callable[[], None]) -> None:
-        if groups:
-            self.given_up.append(groups)
-        if not self.is_full:
-            done()
-
-    def repeat(self, name: str) -> None:
-        if name in self.links and not (other := self.world.nodes[name]).is_old:
-            other.exchange.on_hello(self.hello(other))
 
     async def in_thread(self, call: Callable[..., None], *arguments: object) -> None:
         if self.is_full:
@@ -107,8 +70,7 @@ class Node:
         return not self.is_full
 
     def hello(self, to: Node) -> Hello:
-        gone_on = self.peers.hello.gone_on.get(to.name, b"")
-        about = About(disk=self.disk.id, state=self.disk.state, gone_on=gone_on)
+        about = About(disk=self.disk.id, state=self.disk.state)
         numbers = None if self.is_old else self.exchange.for_hello(to.name)
         return Hello(1, "c", "raft", self.name, to.name, 1, 0, bytes(16), about, numbers)
 
@@ -119,9 +81,6 @@ class Node:
             if not node.is_old:
                 node.exchange.on_hello(hello)
                 node.exchange.on_connect(hello.name)
-        for node in (self, other):
-            while node.announced:
-                node.repeat(node.announced.pop())
         self.world.run(0.5)
 
     def image(self) -> bytes:
@@ -178,114 +137,6 @@ def test_an_image_is_noticed_once_after_it_has_met_others_and_all_have_restarted
             node.start()
         world.a.meet(world.b)
         assert world.doubts() == {"a": ["b"]}
-
-
-def restore_a_and_c(world: World, before_the_image: Callable[[], None] = lambda: None) -> None:
-    """Put a and c back to one moment after which b has heard both, and let them meet alone."""
-    a, b, c = world.nodes.values()
-    c.meet(b)
-    a.start()
-    a.meet(c)
-    before_the_image()
-    world.run(0.5)
-    images = a.image(), c.image()
-    a.meet(b)
-    c.meet(b)
-    a.restore(images[0])
-    c.restore(images[1])
-    world.run(1)
-    a.meet(c)
-
-
-@pytest.mark.parametrize("restarts", [False, True])
-def test_a_witness_gives_up_once_what_restored_nodes_have_gone_on_with(
-    world: World, restarts: bool
-) -> None:
-    a, b, c = world.nodes.values()
-    restore_a_and_c(world)
-    a.follow()
-    c.follow()
-    for node in a, c, a:
-        if restarts:
-            world.run(0.5)
-            for each in a, b, c:
-                each.start()
-        node.meet(b)
-        assert (b.given_up, world.doubts()) == ([GROUPS], {})
-    image = outdated_image(world)
-    a.restore(image)
-    a.meet(b)
-    assert (b.given_up, world.doubts()) == ([GROUPS], {"a": ["b"]})
-
-
-def test_a_restored_node_is_doubted_for_its_groups_that_have_not_gone_on(world: World) -> None:
-    restore_a_and_c(world)
-    world.a.follow({0})
-    world.a.meet(world.b)
-    assert (world.b.given_up, world.doubts()) == ([{0}], {"a": ["b"]})
-
-
-def test_a_witness_names_what_it_has_given_up_until_it_votes_again(world: World) -> None:
-    restore_a_and_c(world)
-    world.a.follow({0, CELL_GROUP})
-    world.a.meet(world.b)
-    world.b.start()
-    assert groups_in(world.b.peers.hello.given_up) == {0, CELL_GROUP}
-    world.b.running[CELL_GROUP].is_voter = True
-    world.run(0.5)
-    assert groups_in(world.b.peers.hello.given_up) == {0}
-
-
-def test_a_witness_is_told_until_it_has_given_up_durably(world: World) -> None:
-    restore_a_and_c(world)
-    world.a.follow()
-    for is_full in (True, False, False):
-        world.b.is_full = is_full
-        world.b.start()
-        world.a.meet(world.b)
-        world.run(2, writing=True)
-    assert world.b.given_up == [GROUPS, GROUPS]
-
-
-@pytest.mark.parametrize("jump_s", [0, -3600])
-def test_an_election_in_the_image_makes_no_witness_give_up(world: World, jump_s: float) -> None:
-    def elect() -> None:
-        world.a.wall_s -= jump_s
-        world.a.follow()
-        world.run(0.5)
-        world.a.wall_s += jump_s
-
-    restore_a_and_c(world, elect)
-    world.a.meet(world.b)
-    assert (world.b.given_up, world.doubts()) == ([], {"a": ["b"]})
-
-
-def test_following_an_earlier_leader_makes_no_witness_give_up(world: World) -> None:
-    restore_a_and_c(world)
-    world.a.follow(has_voted=False)
-    world.a.meet(world.b)
-    assert (world.b.given_up, world.doubts()) == ([], {"a": ["b"]})
-
-
-def test_an_election_beside_an_older_release_makes_no_witness_give_up(world: World) -> None:
-    world.a.restore(outdated_image(world))
-    world.c.is_old = True
-    world.a.meet(world.c)
-    world.a.follow()
-    world.a.meet(world.b)
-    assert (world.b.given_up, world.doubts()) == ([], {"a": ["b"]})
-
-
-def test_a_node_that_has_caught_up_under_doubt_makes_no_witness_give_up(world: World) -> None:
-    restore_a_and_c(world)
-    for is_copy in (True, False):
-        world.a.start()
-        world.a.peers.hello.is_copy = is_copy
-        world.a.meet(world.c)
-        world.a.follow()
-        world.run(0.5)
-    world.a.meet(world.b)
-    assert not world.b.given_up
 
 
 def test_a_start_after_the_image_suffices(world: World) -> None:
@@ -433,9 +284,8 @@ def test_a_stop_saves_the_last_counter_also_while_python_shuts_down(world: World
 
 def test_the_stored_format_opens_and_is_written(tmp_path: Path) -> None:
     shutil.copy(STORED, tmp_path / counters.FILE_NAME)
-    heard = {"n2": Heard("ab" * 16, 1_799_000_000_250, (0, 4096))}
-    leaders = {2: Leaders(1_798_000_000_000, 0), 10: Leaders(0, 1_798_000_000_500)}
-    record = CounterRecord(1, {"n2": 1_799_000_000_000}, heard, 7, leaders, given_up=(0,))
+    heard = {"n2": Heard("ab" * 16, 1_799_000_000_250)}
+    record = CounterRecord(own={"n2": 1_799_000_000_000}, heard=heard, floor=7)
     assert counters.read(tmp_path) == record
     counters.write(tmp_path, record)
     assert (tmp_path / counters.FILE_NAME).read_bytes() == STORED.read_bytes()

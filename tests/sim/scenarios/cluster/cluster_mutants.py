@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 from sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from sim.scenarios.cluster.founding import Founding, OldDirectories
-from sim.scenarios.cluster.images import AllImages, LateImage, OneImage
+from sim.scenarios.cluster.images import AllImages, OneImage
 from sim.scenarios.cluster.links import BrokenLinks
 from sim.scenarios.cluster.moves import HungDisk
 from support.injection import Changes, patched
@@ -397,9 +397,6 @@ MUTANTS = {
     "an-image-adopts-no-number": Mutant(
         "12", CounterExchange._adopt, "if self._on_behind(peer):", "if not self._on_behind(peer):",
         "none", AllImages),
-    "a-later-image-keeps-its-replicas": Mutant(
-        "6 12 15", CounterExchange._on_later_memory, "self._elections.since(counter)", "set()",
-        "none", LateImage),
     "shards-start-before-the-first-map": Mutant(
         "20", LocalReplicas._begin, "if is_early or ", "if ", "none", Founding()),
     "a-new-node-records-disks": Mutant(

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from sim.scenarios.cluster.disasters import Disaster
 
-from ringleader.runtime.datadir import addresses, counters
+from ringleader.runtime.datadir import addresses
 from ringleader.sim.profiles import SECOND
 from ringleader.sim.runner import Settings
 from ringleader.sim.scenarios.cluster import ending
@@ -37,11 +37,9 @@ class _Restores(Disaster):
         def missing() -> Iterator[str]:
             for at, key in enumerate(KEYS):
                 call = calls.get(key)
-                if call is None or not call.is_ok:
+                if call is None or (call.returned_us is not None and not call.is_ok):
                     calls[key] = self.clients.send(-1_000_000 - at, node, 0, key, [True])[0]
-            for call in calls.values():
-                if call.returned_us is None or not call.is_ok:
-                    yield f"{call} is not acknowledged"
+            yield from (f"{call} is not acknowledged" for call in calls.values() if not call.is_ok)
 
         self.wait(lambda: (f"{node.id} is down" for _ in range(not node.is_serving)))
         self.wait(missing)
@@ -63,15 +61,6 @@ class _Restores(Disaster):
         image.revert()
         for record in self.checker.groups.values():
             record.rolled_back.add(image.node.id)
-
-    def restore_all(self, images: list[Image]) -> None:
-        """Stop all nodes, and put the cluster as a whole back in time."""
-        self.stop(*(it.node for it in images))
-        for image in images:
-            self.restore(image)
-        for record in self.checker.groups.values():
-            record.commit = 0
-            record.leaders.clear()
 
     def doubted(self) -> list[Computer]:
         """Return the running nodes whose vote counts only in a unanimous election."""
@@ -143,7 +132,12 @@ class AllImages(_Restores):
             self.write_for(random.choice((SECOND // 100, SECOND // 3, 2 * SECOND)))
             images.append(Image(node))
         self.write_for(SECOND)
-        self.restore_all(images)
+        self.stop(*nodes)
+        for image in images:
+            self.restore(image)
+        for record in self.checker.groups.values():  # the cluster as a whole goes back in time
+            record.commit = 0
+            record.leaders.clear()
         gone = random.sample(nodes, random.randrange(2))
         running = [node for node in nodes if node not in gone]
         self.start(running)
@@ -173,67 +167,3 @@ class AllImages(_Restores):
         """Leave out the check of the clients' history, because a restore gives writes up."""
         self.settle()
         self.accident([*self.site.nodes.values()])
-
-
-class LateImage(AllImages):
-    """Two images of one moment start before a later one, which has snapshots of further writes.
-
-    It starts before their elections, in the middle of them, or after they have taken writes. Then
-    they may have restarted too.
-    """
-
-    def accident(self, nodes: list[Computer]) -> None:
-        """Check that all replicas end equal, with the writes of the history that has gone on."""
-        random, checker = self.random, self.checker
-        late, *older = random.sample(nodes, 3)
-        images = [*map(Image, older)]
-        writes = self.acknowledged(late)
-        self.write_for(3 * SECOND)
-        for number in late.process.drivers if random.randrange(4) else ():
-            late.run(late.process.take_snapshot, number)
-        self.pass_elections(4)
-        self.restore_all([*images, Image(late)])
-        before = {it.id: counters.read(it.directory).leaders for it in older}
-        moment = random.choice(("first", "between", "between", "last", "after a restart"))
-        checker.coverage[f"later images that start {moment}"] += 1
-        if moment == "first":  # the checker then lets it give up nothing
-            late.start(late.boot)
-            self.pass_elections(4)
-        else:
-            late.is_stale = True
-            for record in checker.groups.values():
-                record.ahead.add(late.id)
-        self.start(older)
-        if moment == "between":
-            writes = []
-            self.wait(self._leaderless)
-        elif moment != "first":
-            writes = self.acknowledged(older[0])
-        if moment == "after a restart" or (moment == "between" and random.randrange(2)):
-            self.wait(lambda: self._unsaved(older, before))
-            self.stop(*older)
-            self.start(older)
-        if moment != "first":
-            late.start(late.boot)
-        self.pass_elections(4)
-        writes += self.acknowledged(late)
-        self.wait(self.unfinished)
-        self.wait(self.doubts)
-        self.wait(self.unsettled)
-        values = ending.values(self.site)
-        for write in writes:
-            if write.word.strip() not in values[0, write.key].split():
-                checker.violate(15, f"{write} is lost")
-
-    def _unsaved(self, nodes: list[Computer], before: dict[str, dict]) -> Iterator[str]:
-        """Yield each election that a crash of these nodes would make them forget."""
-        for node in nodes:
-            saved = counters.read(node.directory).leaders
-            for number in filter(self.checker.leader, self.checker.groups):
-                if saved.get(number) == before[node.id].get(number):
-                    yield f"{node.id} has not saved the election in group {number}"
-
-    def _leaderless(self) -> Iterator[str]:
-        """Yield a sentence until some group has elected a leader."""
-        if not any(it.leaders for it in self.checker.groups.values()):
-            yield "no group has a leader"

@@ -2,7 +2,7 @@
 
 import pytest
 from sim.scenarios.cluster.cluster_mutants import settings
-from sim.scenarios.cluster.images import AllImages, LateImage, OneImage
+from sim.scenarios.cluster.images import AllImages, OneImage
 from sim.scenarios.cluster.test_simulated_cluster import sound
 from support.rare_events import reach
 from support.scale import seeds
@@ -19,12 +19,6 @@ def test_an_image_decides_no_election_beside_its_witness(seed: int) -> None:
 @pytest.mark.parametrize("seed", seeds([1], soak=16))
 def test_volumes_of_different_moments_serve(seed: int) -> None:
     sound(settings(seed, faults="none"), AllImages)
-
-
-@pytest.mark.ci("1")
-@pytest.mark.parametrize("seed", seeds([1], soak=16))
-def test_a_later_image_follows_the_history_that_has_gone_on(seed: int) -> None:
-    sound(settings(seed, faults="none"), LateImage)
 
 
 @pytest.mark.ci
