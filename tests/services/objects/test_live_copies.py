@@ -674,6 +674,14 @@ class Graph:
     def view(self) -> tuple[Graph]:
         return (self,)
 
+    @functools.cached_property
+    def tags(self) -> list[str]:
+        return []
+
+    @functools.cached_property
+    def next_job(self) -> Job:
+        return self.jobs.pop()
+
 
 class Pickled:
     def __init__(self) -> None:
@@ -689,6 +697,10 @@ class Pickled:
     def size(self) -> int:
         return len(self.graph.edges)
 
+    @functools.cached_property
+    def notes(self) -> list[str]:
+        return []
+
     @command
     def run(self) -> None:
         STEPS[-1](self)
@@ -702,6 +714,10 @@ class Pickled:
     ("step", "is_change"),
     [
         ("it.size, it.graph.view, it.graph.edges['z']", False),
+        ("it.notes, it.graph.tags", False),
+        ("it.notes.append('x')", True),
+        ("it.graph.tags.append('x')", True),
+        ("it.graph.next_job", True),
         ("it.graph.jobs.pop()", True),
         ("it.graph.jobs[0].notes.append('x')", True),
         ("it.graph.edges['z'].append('a')", True),
@@ -717,6 +733,34 @@ class Pickled:
 def test_a_query_may_read_a_pickled_object_but_not_change_it(step, is_change):
     (stored := Stored(Model(Pickled, ""))).do(lambda it: it.graph.seen.add(0))
     assert stored.is_refused(lambda it: exec(step, globals(), {"it": it})) == is_change
+
+
+class Backlog(deque[int]):
+    """Its state is in no attribute."""
+
+    def snapshot(self) -> list[int]:
+        return list(self)
+
+    def restore(self, state: list[int]) -> None:
+        self.extend(state)
+
+    @command
+    def run(self) -> None:
+        STEPS[-1](self)
+
+    @query
+    def look(self) -> str:
+        return str(STEPS[-1](self))
+
+
+@pytest.mark.parametrize(
+    ("step", "is_change"),
+    [("it.first = it[0]", False), ("it.popleft()", True), ("it.first = it.popleft()", True)],
+)
+def test_a_query_may_not_change_the_items_of_a_container_with_snapshot(step, is_change):
+    (stored := Stored(Model(Backlog, ""))).do(lambda it: it.extend([1, 2]))
+    assert stored.is_refused(lambda it: exec(step, globals(), {"it": it})) == is_change
+    assert stored.loaded().snapshot() == [1, 2]
 
 
 class Indexed:
