@@ -44,6 +44,7 @@ HOT_PATHS = Section(
     (
         "scalar/subscript[arriving]",
         "text/list",
+        "text/new_strings",
         "text/column",
         "text/views",
         "custom/list[md5]",

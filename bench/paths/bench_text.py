@@ -1,6 +1,7 @@
 """The ring's lookup of real ids. Their lengths are nearly equal, and not all of them are ASCII."""
 
 import uuid
+from dataclasses import replace
 from random import Random
 
 import numpy as np
@@ -88,3 +89,19 @@ def test_list(compare: Compare, kind: str) -> None:
     """Polars and fastring use the UTF-8 that Python keeps in a str, and so encode each key once."""
     peers = columns.POLARS_NUMBA, columns.XXHASH_NUMBA
     compare(contest("a list", kind, ids(kind, LIST_KEYS), LIST_KEYS, *peers))
+
+
+@pytest.mark.parametrize("kind", ["accents", "cyrillic"])
+def test_new_strings(compare: Compare, kind: str) -> None:
+    """Each lap gets strings that nobody has encoded yet, as a service does from its requests."""
+    keys = ids(kind, LIST_KEYS)
+    lines = "\n".join(keys)
+
+    def renew() -> None:
+        keys[:] = lines.split("\n")
+
+    case = contest("a new list", kind, keys, LIST_KEYS, columns.POLARS_NUMBA, columns.XXHASH_NUMBA)
+    renewed = [
+        replace(it, prepare=renew) if isinstance(it, Contestant) else it for it in case.contestants
+    ]
+    compare(replace(case, contestants=renewed))
