@@ -204,7 +204,7 @@ def test_what_may_surprise_gets_a_note(run: Run, words: str) -> None:
         ("--column id --nulls empty", b"id,n\n,1\n\na,2\n", ["", "a"]),
         ("--column id", b'id,n\n1,"a\nb" \n2,c\n', ["1", "2"]),
         ("--separator , --column a|b", b"a|b\n1|2\n", ["1|2"]),
-        ("--key-type bytes", b"\xef\xbb\xbfa\rb", ["\ufeffa\rb"]),
+        ("--key-type bytes", b"\xef\xbb\xbfa\rb", ["a\rb"]),  # only the mark goes
     ],
 )
 def test_an_option_gives_the_former_keys(run: Run, args: str, data: bytes, keys: list[str]) -> None:
