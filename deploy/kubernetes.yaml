@@ -81,7 +81,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: "ringleader"}
       containers:
         - name: ringleader
-          image: "registry.example.com/ringleader:0.13.0"
+          image: "registry.example.com/ringleader:0.14.0"
           resources:
             # A node derives its own limits from the memory limit. A CPU limit would pause the
             # node, which causes elections.

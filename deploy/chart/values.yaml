@@ -3,7 +3,7 @@
 # The name of the StatefulSet, its Services and its Secret. By default, it is the release's name.
 # It cannot change later.
 name: ""
-# The image of the nodes, such as registry.example.com/ringleader:0.13.0. It is required.
+# The image of the nodes, such as registry.example.com/ringleader:0.14.0. It is required.
 image: ""
 # The Secrets with which Kubernetes logs in to the image's registry, such as [{name: registry}].
 imagePullSecrets: []

@@ -54,7 +54,7 @@ __all__ = [
     "save_mapped",
 ]
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
 
 if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept every misspelled name
     __getattr__, __dir__ = lazy_exports(globals(), _HOMES)
