@@ -292,10 +292,10 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.ci("forkserver-script-threads", "spawn-module-asyncio")
+@pytest.mark.ci("forkserver-script-threads", "forkserver-module-asyncio")
 @pytest.mark.parametrize("style", STYLES[:2])  # gevent does not support these pools
 @pytest.mark.parametrize("run_as", ["script", "module"])
-@pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
+@pytest.mark.parametrize("method", ["fork", "forkserver"])
 def test_the_children_of_a_pool_take_nothing_from_their_parent(start, method, run_as, style):
     as_module = "-c", f"import service; service.main({method!r})"
     source = WITH_A_POOL
@@ -304,6 +304,35 @@ def test_the_children_of_a_pool_take_nothing_from_their_parent(start, method, ru
     program = start(source, style, *(as_module if run_as == "module" else ("service.py", method)))
     said = program.communicate(timeout=120)[0].splitlines()
     assert said == ["(0, 0, False, False)"] * 3 + ["(4, 2, True, True)", "1"]
+
+
+SPAWNS_A_POOL = """
+from dataclasses import dataclass
+from ringleader.replicated import command, replicate
+
+@dataclass
+class Counter:
+    total: int = 0
+
+    @command
+    def add(self) -> None:
+        self.total += 1
+
+member = replicate(Counter, directory="data").start()
+member.wait_ready()
+
+def is_ready():
+    return member.ready
+
+if __name__ == "__main__":
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        say((pool.apply(is_ready), is_ready()))
+"""
+
+
+@pytest.mark.ci
+def test_a_spawned_child_leaves_a_member_to_its_parent(start):
+    assert start(SPAWNS_A_POOL, "threads").communicate(timeout=60)[0] == "(False, True)\n"
 
 
 SERVER = """
@@ -326,4 +355,12 @@ if __name__ == "__main__":
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 def test_a_child_whose_target_imports_the_application_owns(start, method):
     server = start(SERVER, "threads", "service.py", method)
+    assert server.communicate(timeout=60)[0] == "serves\n"
+
+
+@pytest.mark.ci
+def test_a_spawned_server_owns_what_its_main_module_has_imported(start):
+    """`uvicorn.run("main:app", reload=True)` is such a server, if `main` imports the owner."""
+    source = f"{SERVER}else:\n    import application\n"
+    server = start(source, "threads", "service.py", "spawn")
     assert server.communicate(timeout=60)[0] == "serves\n"
