@@ -529,6 +529,15 @@ def test_a_query_compares_no_item_of_a_long_dict_in_a_table(key, monkeypatch):
     assert 0 < sum(map(len, sizes)) < 200
 
 
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_query_may_replace_a_long_dict_in_a_table_only_by_an_equal_one(count):
+    def hits(count):
+        return defaultdict(int, dict.fromkeys(map(str, range(2000)), count))
+
+    (stored := Stored(Model(Site, ""))).do(lambda it: it.accounts.update({0: Account(0, hits(1))}))
+    assert stored.is_refused(lambda it: setattr(it.accounts[0], "hits", hits(count))) == (count > 1)
+
+
 def test_a_reference_that_outlives_its_command_changes_nothing() -> None:
     stored, job, numbers = Stored(), Job(1), [7]
     held: list[Job] = []
@@ -761,6 +770,22 @@ def test_a_query_may_not_change_the_items_of_a_container_with_snapshot(step, is_
     (stored := Stored(Model(Backlog, ""))).do(lambda it: it.extend([1, 2]))
     assert stored.is_refused(lambda it: exec(step, globals(), {"it": it})) == is_change
     assert stored.loaded().snapshot() == [1, 2]
+
+
+class StampedBacklog(Backlog):
+    """No two of its snapshots are equal."""
+
+    def snapshot(self) -> list[int]:
+        return [*self, time.perf_counter_ns()] if self else []
+
+    def restore(self, state: list[int]) -> None:
+        self.extend(state[:-1])
+
+
+@pytest.mark.parametrize(("step", "is_change"), [("it[0]", False), ("it.popleft()", True)])
+def test_the_time_in_a_snapshot_hides_no_change_of_a_container(step, is_change):
+    (stored := Stored(Model(StampedBacklog, ""))).do(lambda it: it.extend([1, 2]))
+    assert stored.is_refused(lambda it: exec(step, globals(), {"it": it})) == is_change
 
 
 class Indexed:
