@@ -432,6 +432,15 @@ def test_a_decimal_comma_is_treated_as_a_point(run):
     assert placed(run, "- --column id", data)[0] == expected(*others)
 
 
+@pytest.mark.parametrize("option", ["", "--key-type text"])
+def test_the_cells_of_a_grid_stay_as_they_are_written(run, option):
+    data = "id;n\n0,0;1\n0,1;2\n1,0;3\n"
+    assert placed(run, f"- --column id {option}", data)[0] == expected("0,0", "0,1", "1,0")
+    assert "'7.0' may be a whole number" in refusal(
+        run, f"- --column id {option}", data + "7.0;4\n"
+    )
+
+
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
 def test_keys_as_written_are_decoded_by_their_mark(run, encoding):
     data = "1.23457E+11\r\né\r\n".encode(encoding)
