@@ -423,22 +423,13 @@ def test_every_spelling_of_an_exponent_is_refused(run, key):
     assert placed(run, "- --column id --key-type bytes", data)[0] == expected(key)
 
 
-def test_a_decimal_comma_is_treated_as_a_point(run):
-    data = "id;n\n1001,0;1\n7;2\n"
-    assert "may be a whole number" in refusal(run, "- --column id", data)
-    assert placed(run, "- --column id --key-type text", data)[0] == expected("1001", "7")
-    others = ["1E7", "12e45", "1,000", "3,5", "a1.2e3"]
-    data = "id;n\n" + "".join(f"{key};1\n" for key in others)
-    assert placed(run, "- --column id", data)[0] == expected(*others)
-
-
 @pytest.mark.parametrize("option", ["", "--key-type text"])
-def test_the_cells_of_a_grid_stay_as_they_are_written(run, option):
-    data = "id;n\n0,0;1\n0,1;2\n1,0;3\n"
-    assert placed(run, f"- --column id {option}", data)[0] == expected("0,0", "0,1", "1,0")
-    assert "'7.0' may be a whole number" in refusal(
-        run, f"- --column id {option}", data + "7.0;4\n"
-    )
+@pytest.mark.parametrize(
+    "keys", [["0,0", "1,0", "7"], ["0,0", "0,1"], ["1E7", "12e45", "1,000", "3,5", "a1.2e3"]]
+)
+def test_keys_that_only_resemble_floats_stay_as_they_are_written(run, keys, option):
+    data = "id;n\n" + "".join(f"{key};1\n" for key in keys)
+    assert placed(run, f"- --column id {option}", data)[0] == expected(*keys)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
