@@ -782,10 +782,31 @@ class StampedBacklog(Backlog):
         self.extend(state[:-1])
 
 
-@pytest.mark.parametrize(("step", "is_change"), [("it[0]", False), ("it.popleft()", True)])
-def test_the_time_in_a_snapshot_hides_no_change_of_a_container(step, is_change):
-    (stored := Stored(Model(StampedBacklog, ""))).do(lambda it: it.extend([1, 2]))
-    assert stored.is_refused(lambda it: exec(step, globals(), {"it": it})) == is_change
+class Dice(Random):
+    def snapshot(self) -> bytes:
+        return pickle.dumps((self.getstate(), time.perf_counter_ns() if self.is_used else 0))
+
+    def restore(self, state: bytes) -> None:
+        self.setstate(pickle.loads(state)[0])
+        self.is_used = bool(pickle.loads(state)[1])
+
+    def __init__(self) -> None:
+        super().__init__(1)
+        self.is_used = False
+
+    run, look = Backlog.run, Backlog.look
+
+
+@pytest.mark.parametrize(
+    ("cls", "begin", "step"),
+    [
+        (StampedBacklog, lambda it: it.extend([1, 2]), deque.popleft),
+        (Dice, lambda it: setattr(it, "is_used", True), Random.random),
+    ],
+)
+def test_the_time_in_a_snapshot_hides_no_change_of_a_base_class(cls, begin, step):
+    (stored := Stored(Model(cls, ""))).do(begin)
+    assert stored.is_refused(step)
 
 
 class Indexed:
