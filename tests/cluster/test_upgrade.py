@@ -43,7 +43,8 @@ def test_a_cluster_upgrades_and_rolls_back_under_load(tmp_path: Path, consensus:
             cluster.start(name)
             load.wait_for_progress()
 
-        with Load(cluster, 1, clients=4) as load:
+        # The last release runs as plain Python, and must keep up with two compiled nodes.
+        with Load(cluster, 1, clients=4, think_seconds=0.03) as load:
             load.wait_for_progress()
             for name in cluster.nodes:
                 run(name, None)
