@@ -8,10 +8,13 @@ import sys
 from support.injection import Changes, changes_in, load
 from support.mutants import Mutant, Outcome, Table, main
 
+from ringleader import kernels
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios import backpressure
 
 GATE, ADMISSION = "services/store/redis/gate.py", "services/store/redis/admission.py"
+#: The compiled parts of a session, which use each other's private members.
+_SESSION = tuple(name for name in kernels.COMPILED if ".redis." in name)
 
 
 def settings(seed: int, faults: str = "none") -> Settings:
@@ -20,8 +23,10 @@ def settings(seed: int, faults: str = "none") -> Settings:
 
 
 def _run(changes: Changes, setting: None, seed: int) -> Outcome:
-    scenario = load(backpressure, changes).BackpressureScenario
-    failure = run(settings(seed), scenario=scenario).failure
+    scenario = load(backpressure, changes, _SESSION).BackpressureScenario
+    report = run(settings(seed), scenario=scenario)
+    failure = report.failure
+    assert failure or report.coverage["operations checked"], "The copied code has answered nothing."
     return Outcome(seed, frozenset([failure.number]), failure.text) if failure else Outcome(seed)
 
 
