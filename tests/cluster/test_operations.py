@@ -445,9 +445,9 @@ def repair_a_node(operator: Operator) -> None:
         "ap-1",
     )
     has_its_data(operator, "ap-1")
-    operator.run(
-        "systemctl stop ringleader@ap-1; rm -r /var/lib/ringleader /etc/ringleader", "ap-1"
-    )
+    operator.run("systemctl stop ringleader@ap-1", "ap-1")
+    operator.follow("later.backup", "ap-1")
+    operator.run("rm -r /var/lib/ringleader /etc/ringleader", "ap-1")
     hand_out(operator, "ap-1")
     has_its_data(operator, "ap-1")
 
@@ -483,7 +483,7 @@ def lose_the_majority(operator: Operator) -> None:
     has_its_data(operator, "eu-1")
     assert "the loss of one node can stop" in operator.run("ringleader status", "eu-1")
     operator.run("systemctl stop ringleader@eu-1", "eu-1")
-    operator.follow("--from-dir", "eu-1")
+    operator.follow("rescued.backup --accept-loss", "eu-1")
 
 
 def test_the_guides_to_changing_and_repairing(operator: Operator) -> None:
@@ -499,29 +499,29 @@ def test_the_guides_to_changing_and_repairing(operator: Operator) -> None:
 
 
 def build_last_release(own: debian.Debian, sources: Path) -> None:
-    """Write the last release's wheels for Debian's own Python to `old/wheels`, as plain Python."""
+    """Write the last release's wheels to `old/wheels`, as plain Python."""
     releases.check_out(releases.LAST, sources)
-    pip, version = (sys.executable, "-m", "pip", "--quiet"), own.run("python3 -V").split()[1]
+    pip = sys.executable, "-m", "pip", "--quiet"
     build = "wheel", "--no-deps", "--no-build-isolation", "."
     subprocess.run(
         [*pip, *build], cwd=sources, env=os.environ | {"RINGLEADER_PURE": "1"}, check=True
     )
     (wheel,) = sources.glob("*.whl")
-    fetch = "download", "--python-version", version, "--only-binary", ":all:", f"{wheel}[node]"
+    fetch = "download", "--only-binary", ":all:", f"{wheel}[node]"
     subprocess.run([*pip, *fetch, "--dest", own.home / "old/wheels"], check=True)
 
 
-def test_an_upgrade_and_its_rollback_change_the_python_too(newcomer: Operator) -> None:
+def test_the_guide_to_an_upgrade_and_its_rollback(newcomer: Operator) -> None:
     def on(python: str, clone: str, words: str) -> str:
         """Return a block as it runs with this Python in this clone."""
         return f"cd {clone}\n{it.block(words).replace(PYTHON, python)}"
 
-    def switch(python: str, clone: str, *names: str) -> None:
-        it.run(f"{python} -m venv --clear /opt/ringleader")
+    def switch(clone: str, *names: str) -> None:
+        it.run(f"{PYTHON} -m venv --clear /opt/ringleader")
         it.run(f"/opt/ringleader/bin/pip install --no-index {clone}/wheels/*.whl")
         it.run("ringleader init orders")
         for name in names:
-            it.run(on(python, clone, "ringleader-trial").replace("eu-1", name), name)
+            it.run(on(PYTHON, clone, "ringleader-trial").replace("eu-1", name), name)
             hand_out(it, name)
             has_its_data(it, name)
 
@@ -537,7 +537,7 @@ def test_an_upgrade_and_its_rollback_change_the_python_too(newcomer: Operator) -
     for name in FIRST:
         it.copy("old new", "own", name)
     for name in MACHINES:
-        it.run(on("python3", "old", "-m venv /opt/ringleader"), name)
+        it.run(on(PYTHON, "old", "-m venv /opt/ringleader"), name)
     deploy(it)
     it.follow("before-upgrade.backup", "eu-1")
 
@@ -548,11 +548,11 @@ def test_an_upgrade_and_its_rollback_change_the_python_too(newcomer: Operator) -
     assert re.search("requires a different Python|not a supported wheel", too_old)
     assert shown(it, "eu-1", "MainPID") == pid
 
-    switch(PYTHON, "new", "eu-1")
+    switch("new", "eu-1")
     assert upgraded() == ["eu-1"]
-    switch("python3", "old", "eu-1")
+    switch("old", "eu-1")
     assert upgraded() == []
-    switch(PYTHON, "new", "eu-1", "us-1")
+    switch("new", "eu-1", "us-1")
     # The last node starts as in a cluster that `init` has not made.
     it.run(on(PYTHON, "new", "ringleader-trial").replace("eu-1", "ap-1"), "ap-1")
     files = "python/ringleader/cli/deploy/files"

@@ -193,7 +193,7 @@ def test_what_cannot_be_taken_is_listed(
     theirs.create("/c/sha256", b"1", [ANN, make_acl("digest", f"carl:{'A' * 43}=", read=True)])
     theirs.create("/c/" + "x" * 4096)
     found = transfer("import", "/c", code=1)["problems"]
-    words = {"lock": "ephemeral", "forbidden": "ACL forbids", "hidden": "ADMIN"}
+    words = {"lock": "ephemeral", "forbidden": "ACL of /c/forbidden forbids", "hidden": "ADMIN"}
     words |= {"sha256": "not SHA-1", "x" * 4096: "at most 4096"}
     assert found.keys() == {f"/c/{name}" for name in words}
     assert all(word in found[f"/c/{name}"] for name, word in words.items()), found
