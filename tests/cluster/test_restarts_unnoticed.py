@@ -121,6 +121,8 @@ def test_redis_py(tmp_path, service, has_tls):
 
     with ExitStack() as stack, ThreadPoolExecutor(4) as threads:
         cluster, options, ask = start(tmp_path, stack, has_tls)
+        # A node of a new cluster is ready a moment before it names a datacenter's master.
+        wait_until(lambda: ask("eu-1", "SENTINEL", "MASTER", service), "a master is named")
         writers = [threads.submit(write, step) for step in (single, pipeline, watched)]
         writers.append(threads.submit(asyncio.run, write_with_asyncio()))
         try:

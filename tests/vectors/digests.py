@@ -26,10 +26,19 @@ WHOLE = {name: 1 + at % 5 for at, name in enumerate(NAMES)}
 FRACTIONS = {name: 0.1 + at / 7 for at, name in enumerate(NAMES)}
 
 
+def custom_ring(hash: str, size: int, nodes: Any) -> placement.CustomRing:
+    names, tokens = [getattr(node, "name", node) for node in nodes], random.Random(2)
+    points = {tokens.getrandbits(8 * size): name for name in names * 50}
+    return placement.CustomRing(points, hash=placement.Digest(hash, size, "big"), search=">")
+
+
 def makers() -> Iterator[tuple[str, Callable[[Any], Any]]]:
     for name in placement.__all__:
         kind = getattr(placement, name)
-        if name != "Locator" and hasattr(kind, "lookup_replicas") and hasattr(kind, "from_bytes"):
+        if kind is placement.CustomRing:
+            for hash, size in ("md5", 4), ("crc32", 4), ("sha256", 8):
+                yield f"{name} {hash}", partial(custom_ring, hash, size)
+        elif name != "Locator" and hasattr(kind, "lookup_replicas") and hasattr(kind, "from_bytes"):
             yield name, partial(kind, 10, 3) if kind is placement.Partitions else kind
     for name in hashing.HASHES:
         yield f"HashRing {name}", partial(placement.HashRing, hash=name, seed=7)
