@@ -34,8 +34,15 @@ class Journal:
 
 def locators() -> dict[str, placement.Locator]:
     kinds = {name: getattr(placement, name) for name in placement.__all__ if name != "Locator"}
+    points = {2**26 * at: name for at, name in enumerate(NAMES)}
+    makers = {
+        "Partitions": lambda names: placement.Partitions(10, 3, names),
+        "CustomRing": lambda _: placement.CustomRing(
+            points, hash=placement.Digest("md5", 4, "big"), search=">"
+        ),
+    }
     return {
-        name: kind(10, 3, NAMES) if kind is placement.Partitions else kind(NAMES)
+        name: makers.get(name, kind)(NAMES)
         for name, kind in kinds.items()
         if hasattr(kind, "lookup_replicas") and hasattr(kind, "from_bytes")
     }
