@@ -124,7 +124,8 @@ def test_each_suite_runs_and_fills_its_part_of_the_page(tmp_path: Path, part: st
     peers = {line.split(" | ")[2] for lines in tables for line in lines[2:]}
     # These two call nothing but ringleader.
     peers -= {"none", "a loop over `ring[key]`", "comparing only the names by hand"}
-    peers = {name for name in peers if not name.startswith("Python list")}
+    # And these use only the standard library.
+    peers = {it for it in peers if not it.startswith(("Python list", "the program's own code"))}
     assert peers or part != "lookups"
     assert [name for name in peers if not re.search(r"\d\.\d", name)] == []
 
@@ -147,13 +148,13 @@ def test_peers_are_measured_or_named_with_a_reason(tmp_path: Path) -> None:
 @pytest.mark.skipif(no_load() is not None, reason="the suites of whole clusters cannot run")
 def test_a_run_that_is_cut_off_keeps_what_it_has_measured(tmp_path: Path) -> None:
     """The loads of the clusters alone take more than a minute."""
-    cases = ["--case", "strings/arrow_strings", "cluster", "locks", "--peer", "none"]
+    cases = ["--case", "custom/list[crc32]", "cluster", "locks", "--peer", "none"]
     done = run_module("bench", "--page", *cases, "--minutes", "0.5", "--output", str(tmp_path))
     assert done.returncode == 1, done.stdout + done.stderr
     assert "It was cut off after" in done.stdout
     (path,) = tmp_path.glob("raw-*.json")
     run = json.loads(path.read_text("utf-8"))
-    assert run["benchmarks"][0]["suite"] == "strings"
+    assert run["benchmarks"][0]["suite"] == "custom"
     assert len(run["failed"]) == 1
     assert {case.partition("/")[0] for case in run["pending"]} == {"cluster", "locks"}
 
