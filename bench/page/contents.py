@@ -299,7 +299,7 @@ PEERS_IN_README = {
         Contest("CPU of an idle node", "cluster/idle", "times"),
     ),
     "PySyncObj": (
-        Contest("A counter with 32 threads", "objects/counter", "times of threads"),
+        Contest("A counter with 1,000 pending commands", "objects/counter", "times of pending"),
         Contest("A single caller", "objects/counter", "times of serial"),
     ),
     "libraft": (
