@@ -148,13 +148,13 @@ def test_peers_are_measured_or_named_with_a_reason(tmp_path: Path) -> None:
 @pytest.mark.skipif(no_load() is not None, reason="the suites of whole clusters cannot run")
 def test_a_run_that_is_cut_off_keeps_what_it_has_measured(tmp_path: Path) -> None:
     """The loads of the clusters alone take more than a minute."""
-    cases = ["--case", "custom/list[crc32]", "cluster", "locks", "--peer", "none"]
+    cases = ["--case", "raft/propose_to_applied[3-1024]", "cluster", "locks", "--peer", "none"]
     done = run_module("bench", "--page", *cases, "--minutes", "0.5", "--output", str(tmp_path))
     assert done.returncode == 1, done.stdout + done.stderr
     assert "It was cut off after" in done.stdout
     (path,) = tmp_path.glob("raw-*.json")
     run = json.loads(path.read_text("utf-8"))
-    assert run["benchmarks"][0]["suite"] == "custom"
+    assert run["benchmarks"][0]["suite"] == "raft"
     assert len(run["failed"]) == 1
     assert {case.partition("/")[0] for case in run["pending"]} == {"cluster", "locks"}
 
