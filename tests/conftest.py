@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from support.needs import needs
 from support.scale import SEED, SOAK
+from support.startup import python_path, sitecustomize  # noqa: F401
 
 from ringleader import kernels
 from ringleader._reference import hashing
@@ -54,6 +55,7 @@ for pure in (*HASHES, "_md5", "_crc_reflected", "_crc16_xmodem"):
 # No test sees the terminal or the cluster of whoever runs it.
 for name in ("COLUMNS", "LINES", "NO_COLOR", "FORCE_COLOR", "RINGLEADER_DIR"):
     os.environ.pop(name, None)
+os.environ["PYTHONPATH"] = python_path(*filter(None, [os.environ.get("PYTHONPATH")]))
 os.environ["no_proxy"] = "*"  # all servers of the tests are on this machine
 # A shell makes its background jobs ignore SIGINT, which some tests send.
 signal.signal(signal.SIGINT, signal.default_int_handler)

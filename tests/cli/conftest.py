@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
+from support.startup import python_path
 
 import ringleader
 from ringleader.cli.app import app
@@ -61,7 +62,7 @@ def start(tmp_path: Path) -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
 
     def begin(*args: str, **options: Any) -> subprocess.Popen[bytes]:
         pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-        env = {**os.environ, "PYTHONPATH": str(PACKAGE_ROOT)}
+        env = {**os.environ, "PYTHONPATH": python_path(PACKAGE_ROOT)}
         process = subprocess.Popen(
             [sys.executable, *args], **{"cwd": tmp_path, "env": env, **pipes, **options}
         )

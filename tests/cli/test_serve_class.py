@@ -20,6 +20,7 @@ from click.testing import CliRunner, Result
 from replicated.client_cluster import HOST, Counter
 from runtime.counter import wait_for
 from support.ports import free_ports
+from support.startup import python_path
 
 from ringleader.cli.app import app
 from ringleader.replicated import TlsFiles, client_token, connect, new_secret, replicate
@@ -103,7 +104,7 @@ def test_check_starts_nothing() -> None:
 
 
 def environment(**more: str) -> dict[str, str]:
-    return {**os.environ, "PYTHONPATH": os.pathsep.join([str(TESTS), *sys.path]), **more}
+    return {**os.environ, "PYTHONPATH": python_path(TESTS, *sys.path), **more}
 
 
 @pytest.mark.ci

@@ -22,6 +22,7 @@ from click.testing import CliRunner
 from cluster.processes import ROOT, wait_until
 from markdown_it import MarkdownIt
 from support.ports import free_ports
+from support.startup import python_path
 
 import ringleader
 from ringleader.cli.app import app
@@ -163,7 +164,7 @@ class Reader:
         self.folder, self.port, self.running = folder, free_ports(403)[0], []
         self.environment = os.environ | {
             "PATH": f"{folder}{os.pathsep}{os.environ['PATH']}",
-            "PYTHONPATH": str(Path(ringleader.__file__).parents[1]),
+            "PYTHONPATH": python_path(Path(ringleader.__file__).parents[1]),
             "HOME": str(folder),
         }
 

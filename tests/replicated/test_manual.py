@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 from support.ports import free_ports
+from support.startup import python_path
 
 import ringleader
 from ringleader import errors, replicated
@@ -52,8 +53,8 @@ class Terminals:
         self.folder, self.stack = folder, stack
         self.members: dict[str, subprocess.Popen[bytes]] = {}
         self.by_shown_pid: dict[str, subprocess.Popen[bytes]] = {}
-        paths = [str(Path(ringleader.__file__).parents[1]), *sys.path]
-        self.environment = os.environ | {"PYTHONPATH": os.pathsep.join(paths), "no_proxy": "*"}
+        path = python_path(Path(ringleader.__file__).parents[1], *sys.path)
+        self.environment = os.environ | {"PYTHONPATH": path, "no_proxy": "*"}
 
     def start(self, line: str) -> subprocess.Popen[bytes]:
         line = re.sub(r"^(ringleader|uvicorn) ", r"python -m \1 ", line)

@@ -1,6 +1,7 @@
 """What `make demo` and `make test` rely on: the check of the machine, and repeatable tests."""
 
 import os
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -42,6 +43,14 @@ def test_two_processes_never_get_the_same_ports():
     other = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT / "tests")
     assert own == list(range(own[0], own[0] + 20))
     assert not set(own) & set(map(int, other.split()))
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no statvfs")
+def test_neither_a_test_nor_its_programs_see_how_full_the_disk_is(tmp_path):
+    code = "import shutil; print(*shutil.disk_usage('.'))"
+    said = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path)
+    for total, used, free in (shutil.disk_usage(tmp_path), map(int, said.split())):
+        assert (used, free) == (0, total)
 
 
 @pytest.mark.ci

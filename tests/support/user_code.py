@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import ringleader
+from support.startup import python_path
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "compiled.md"
 #: A block of code that has the name of its file in its first line, and its output if that follows.
@@ -25,7 +26,7 @@ def save_files(folder: Path, *names: str) -> str:
 
 def run_python(folder: Path, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
     """Run Python in `folder`, with the same ringleader that the tests have imported."""
-    home = str(Path(ringleader.__file__).parents[1])
+    home = python_path(Path(ringleader.__file__).parents[1])
     return subprocess.run(
         [sys.executable, *arguments],
         cwd=folder,
