@@ -77,8 +77,9 @@ demo: $(TOOLS)
 	@+$(SET_UP) $(DEMO_BUILT) $(VENV)/.demo
 	@$(VENV)/bin/python -m ringleader demo $(ARGS)
 
+# Only failed tests keep their files, because the nodes of CI's tests write gigabytes.
 test: build
-	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) $(ARGS)
+	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) -o tmp_path_retention_policy=failed $(ARGS)
 
 # Without the equals sign, pytest would take an existing file for a test, and miss the plugins.
 soak: soak-set-up
