@@ -77,7 +77,7 @@ demo: $(TOOLS)
 	@+$(SET_UP) $(DEMO_BUILT) $(VENV)/.demo
 	@$(VENV)/bin/python -m ringleader demo $(ARGS)
 
-# Only failed tests keep their files, because the nodes of CI's tests write gigabytes.
+# A test keeps its files only if it fails outside its fixtures, because nodes write gigabytes.
 test: build
 	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) -o tmp_path_retention_policy=failed $(ARGS)
 

@@ -55,7 +55,8 @@ for pure in (*HASHES, "_md5", "_crc_reflected", "_crc16_xmodem"):
 # No test sees the terminal or the cluster of whoever runs it.
 for name in ("COLUMNS", "LINES", "NO_COLOR", "FORCE_COLOR", "RINGLEADER_DIR"):
     os.environ.pop(name, None)
-os.environ["PYTHONPATH"] = python_path(*filter(None, [os.environ.get("PYTHONPATH")]))
+# An inherited path comes first, because a pretended system has its own `sitecustomize.py`.
+os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [os.getenv("PYTHONPATH"), python_path()]))
 os.environ["no_proxy"] = "*"  # all servers of the tests are on this machine
 # A shell makes its background jobs ignore SIGINT, which some tests send.
 signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -6,4 +6,4 @@ from pathlib import Path
 
 def python_path(*folders):
     """Return a PYTHONPATH with these folders, with which a process runs `sitecustomize.py` too."""
-    return os.pathsep.join(map(str, [*folders, Path(__file__).parent]))
+    return os.pathsep.join(map(str, [Path(__file__).parent, *folders]))
