@@ -295,7 +295,7 @@ PEERS_IN_README = {
         Contest("CPU of an idle node", "cluster/idle", "times"),
     ),
     "ZooKeeper": (
-        Contest("Locks with our client", "locks/lock[32]", "load"),
+        Contest("CPU with 10,000 idle sessions", "locks/idle_sessions", "times"),
         Contest("CPU of an idle node", "cluster/idle", "times"),
     ),
     "PySyncObj": (

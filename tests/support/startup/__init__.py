@@ -1,4 +1,4 @@
-"""What each Python process of the tests runs first."""
+"""What the tests and their programs run first, except in containers and simulated machines."""
 
 import os
 from pathlib import Path
