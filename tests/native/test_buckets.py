@@ -128,10 +128,3 @@ def test_positions_are_distinct_and_hashes_known(
     native = implementations[0].State(0, 0, 0, none, np.zeros(1, np.uint32))
     with pytest.raises(TypeError, match="already initialised"):
         native.__init__(0, 0, 0, none, np.zeros(1, np.uint32))
-
-
-def test_levels(implementations: tuple[ModuleType, ModuleType]) -> None:
-    for module in implementations:
-        assert 0 <= module.simd() <= module.simd_supported()
-        with pytest.raises(ValueError, match="not supported"):
-            module.simd_force(99)

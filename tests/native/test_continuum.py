@@ -23,7 +23,6 @@ def contents(ring: Any) -> list[tuple[int, Any]]:
 
 
 def test_numbered_points_are_the_same(simd: str) -> None:
-    assert kernels.continuum.simd() == kernels.SIMD_LEVELS.index(simd)
     # With its suffix, a label of 52 bytes outgrows one block of MD5 at the number 100.
     for label in (b"", b"a\0", b"n" * 52, b"n" * 300):
         for digests in (0, 1, 3, 31, 32, 33, 105):

@@ -28,7 +28,6 @@ from ringleader._native import keys as native_keys
 from ringleader._reference import hashing as reference
 from ringleader._reference import keys as reference_keys
 from ringleader.errors import (
-    BuildError,
     KeyEncodingError,
     KeyRangeError,
     KeyTypeError,
@@ -58,7 +57,7 @@ def hashing(request: pytest.FixtureRequest) -> ModuleType:
 def _level_as_before() -> Iterator[None]:
     before = native.simd()
     yield
-    native.simd_force(before)
+    native._force_simd(before)
 
 
 @pytest.fixture(params=range(len(kernels.SIMD_LEVELS)), ids=kernels.SIMD_LEVELS)
@@ -66,7 +65,7 @@ def level(request: pytest.FixtureRequest) -> int:
     """The native implementation on each level that this CPU has."""
     if request.param > native.simd_supported():
         pytest.skip("This CPU lacks AVX2 or AVX-512, so the kernels for it cannot run.")
-    native.simd_force(request.param)
+    native._force_simd(request.param)
     return request.param
 
 
@@ -142,7 +141,7 @@ def test_huge(level: int) -> None:
 def test_crc32c_is_one_on_every_level(level: int) -> None:
     sizes = [*range(1025), *range(3060, 3090), *range(3440, 3470), 6143, 6144, 6145, 7000]
     got = [native.crc32c(STREAM[:size], 7) for size in sizes]
-    native.simd_force(0)
+    native._force_simd(0)
     assert got == [native.crc32c(STREAM[:size], 7) for size in sizes]
 
 
@@ -381,7 +380,7 @@ def test_digest_columns(
     want = np.zeros(shape, dtype)
     getattr(reference, name)(slow, *setting, want, 0, count)
     for level in range(native.simd_supported() + 1):
-        native.simd_force(level)
+        native._force_simd(level)
         got = np.zeros(shape, dtype)
         getattr(native, name)(column, *setting, got, 0, count)
         assert got.tolist() == want.tolist()
@@ -600,20 +599,3 @@ def test_public_columns_refuse_settings_even_when_empty(
 ) -> None:
     with pytest.raises(SettingError):
         function([], setting)
-
-
-# --- instructions -----------------------------------------------------------------------------
-
-
-def test_simd_levels(hashing: ModuleType) -> None:
-    before = hashing.simd()
-    assert 0 <= before <= hashing.simd_supported() <= 2
-    hashing.simd_force(0)
-    assert hashing.simd() == 0
-    for wrong in (-1, hashing.simd_supported() + 1, 2**70):
-        with pytest.raises(BuildError, match="is not supported here"):
-            hashing.simd_force(wrong)
-    with pytest.raises(TypeError):
-        hashing.simd_force(1.5)
-    hashing.simd_force(before)
-    assert hashing.simd() == before

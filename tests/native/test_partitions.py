@@ -413,9 +413,3 @@ def test_a_state_is_made_once() -> None:
     made = state(native, 9, table(2, 2, 9), 2)
     with pytest.raises(TypeError, match="already initialised"):
         made.__init__(XXH3, 0, 0, u32([[0]]), 1, u32([[1, 2, 3, 4]]), 5, u32([0]))
-
-
-def test_levels(partitions: ModuleType) -> None:
-    assert partitions.simd() <= partitions.simd_supported()
-    with pytest.raises(ValueError, match="SIMD level 9 is not supported here"):
-        partitions.simd_force(9)

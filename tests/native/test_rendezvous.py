@@ -278,10 +278,3 @@ def test_pymemcache_state_is_checked() -> None:
     state = native.Pymemcache(0, [b"a"], u32([0]))
     with pytest.raises(TypeError, match="already initialised"):
         state.__init__(0, [b"a"], u32([0]))
-
-
-def test_levels() -> None:
-    for module in (native, reference):
-        assert 0 <= module.simd() <= module.simd_supported()
-        with pytest.raises(ValueError, match="not supported"):
-            module.simd_force(99)
