@@ -38,10 +38,9 @@ static inline const uint8_t *rl_cells_for(rl_cell_cache *cache, const rl_ring_vi
     if (key_count < RL_CELLS_CALL_KEYS_MIN) return NULL;
     uint8_t *cells = (uint8_t *)rl_slot_get(&cache->cells);
     if (cells != NULL) return cells;
-    const size_t bytes = rl_cells_bytes(view);
-    if (bytes == 0 || rl_count_keys(cache, key_count) < RL_CELLS_KEYS_PER_POINT * view->ring->count)
-        return NULL;
-    if ((cells = (uint8_t *)PyMem_RawMalloc(bytes)) == NULL) return NULL;
+    if (!rl_cells_pay(view)) return NULL;
+    if (rl_count_keys(cache, key_count) < RL_CELLS_KEYS_PER_POINT * view->ring->count) return NULL;
+    if ((cells = (uint8_t *)PyMem_RawMalloc(rl_cells_bytes(view))) == NULL) return NULL;
     rl_cells_fill(view, cells);
     if (!rl_slot_fill(&cache->cells, cells)) PyMem_RawFree(cells);
     return (const uint8_t *)rl_slot_get(&cache->cells);

@@ -348,8 +348,7 @@ static void check_ring(const rl_ring *ring, int ids_are_ranks) {
         memcpy(copy, hashes + from, count * sizeof *copy);
         memset(out, 0xEE, count * sizeof *out);
         rl_byte_table table = rl_cells_table(&view, cells, out);
-        for (size_t i = 0; table.bytes && i < count; i++)
-            table.out[i] = table.bytes[copy[i] >> table.shift];
+        for (size_t i = 0; i < count; i++) table.out[i] = table.bytes[copy[i] >> table.shift];
         for (size_t i = 0; i < count; i += 1024)
             rl_cells_settle(&view, copy + i, count - i < 1024 ? count - i : 1024, out + i);
         for (size_t i = 0; i < count; i++)

@@ -8,7 +8,7 @@ from support.inverse import around, undo
 from support.placers import Named
 from support.rings import changing_ring, ring_table
 
-from ringleader import hashing
+from ringleader import hashing, kernels
 from ringleader._native import keys, ring
 
 XXH3, XXH64 = 0, 1
@@ -37,6 +37,11 @@ def makes_cells(table) -> bool:
     return table.nbytes > before
 
 
+def warm_up(table) -> None:
+    """A ring that was never changed gets its cells, except with AVX-512, which reads none."""
+    assert makes_cells(table) == (kernels.simd() != "avx512")
+
+
 def check_borders(table, seed: int = 0) -> None:
     """Ask for the tokens, the borders of their cells, and the neighbours of both."""
     tokens = table.state.tokens()[:: 1 + table.state.point_count // 300]
@@ -50,7 +55,7 @@ def check_borders(table, seed: int = 0) -> None:
 @pytest.mark.parametrize("seed", [0, 2**64 - 5])
 def test_integers(simd, seed, node_count, points):
     table = ring_table(ring, XXH3, seed, 0, nodes_of(node_count), [points] * node_count)
-    assert makes_cells(table)
+    warm_up(table)
     check_borders(table, seed)
 
 
@@ -60,7 +65,7 @@ def test_crowded_and_equal_tokens(simd, flipped, kept):
     tokens = np.random.default_rng(1).integers(0, 2**64, 300, np.uint64)
     tokens = tokens & np.uint64(kept) ^ np.uint64(flipped)
     table = ring_table(ring, XXH3, 0, 0, nodes_of(4), [100, 0, 100, 100], tokens)
-    assert makes_cells(table)
+    warm_up(table)
     check_borders(table)
 
 
@@ -70,7 +75,7 @@ def test_columns_give_the_same_owners_with_and_without_cells(simd, kind, size):
     for column in np.arange(size, dtype=np.int32), [f"user:{at}" for at in range(size)]:
         table = ring_table(ring, kind, 7, 0, nodes_of(10), [160] * 10)
         without = owners(table, column)
-        assert makes_cells(table)
+        warm_up(table)
         assert np.array_equal(owners(table, column), without)
 
 
@@ -78,7 +83,7 @@ def test_a_changed_ring_gets_new_cells_with_its_new_positions(simd):
     base = changing_ring(ring)
     base.build(XXH3, 0, 0, nodes_of(20), [50] * 20)
     first = base.table
-    assert makes_cells(first)
+    warm_up(first)
     for change in (
         lambda: base.add(0, Named("a"), 50),
         lambda: base.drop(5),
@@ -98,14 +103,14 @@ def test_a_larger_ring_has_no_cells(node_count, points):
     check_borders(table)
 
 
-def test_cells_are_made_only_after_enough_keys_in_long_calls():
+def test_cells_are_made_only_after_enough_keys_in_long_calls(simd):
     table = ring_table(ring, XXH3, 0, 0, nodes_of(10), [100] * 10)
     before = table.nbytes
     for size in [63] * 100 + [1000] * 3:
         owners(table, np.arange(size))
     assert table.nbytes == before
     owners(table, np.arange(1000))
-    assert table.nbytes > before
+    assert (table.nbytes > before) == (simd != "avx512")
 
 
 def test_threads_may_make_the_cells_at_once():
