@@ -42,23 +42,23 @@ cdef extern from "keys.h" nogil:
     void rl_scratch_free(rl_scratch *scratch) noexcept
 
 cdef extern from "keys.h" nogil:
-    ctypedef struct rl_cells:
+    ctypedef struct rl_strided:
         rl_keys keys
         const uint8_t *data
         ptrdiff_t stride
         size_t width
         int is_signed
-    void rl_cells_init_ints(
-        rl_cells *cells, const void *data, size_t count, ptrdiff_t stride, size_t width,
+    void rl_strided_init_ints(
+        rl_strided *items, const void *data, size_t count, ptrdiff_t stride, size_t width,
         int is_signed, int is_swapped,
     ) noexcept
-    void rl_cells_init_bytes(
-        rl_cells *cells, const void *data, size_t count, ptrdiff_t stride, size_t width
+    void rl_strided_init_bytes(
+        rl_strided *items, const void *data, size_t count, ptrdiff_t stride, size_t width
     ) noexcept
-    void rl_cells_init_whole(
-        rl_cells *cells, const void *data, size_t count, ptrdiff_t stride, size_t width
+    void rl_strided_init_whole(
+        rl_strided *items, const void *data, size_t count, ptrdiff_t stride, size_t width
     ) noexcept
-    void rl_cells_init_text(
-        rl_cells *cells, const void *data, size_t count, ptrdiff_t stride, size_t width,
+    void rl_strided_init_text(
+        rl_strided *items, const void *data, size_t count, ptrdiff_t stride, size_t width,
         int is_swapped,
     ) noexcept

@@ -14,7 +14,7 @@
 #include <stdlib.h>
 
 #include "ring_build.h"
-#include "ring_cells.h"
+#include "ring_lut.h"
 #include "simd.h"
 #include "xxh3_words.h"
 
@@ -317,9 +317,9 @@ static void check_ring(const rl_ring *ring, int ids_are_ranks) {
     uint32_t positions[NODES_MAX + 1]; /* not the ids, so that a missing translation shows */
     for (uint32_t id = 0; id <= NODES_MAX; id++) positions[id] = 254 - id;
     const rl_ring_view view = {.ring = ring, .hasher = &hasher, .id_bound = 255, .ranks = positions};
-    uint8_t *cells = malloc(rl_cells_bytes(&view));
-    CHECK(cells, "memory");
-    rl_cells_fill(&view, cells);
+    uint8_t *lut = malloc(rl_lut_bytes(&view));
+    CHECK(lut, "memory");
+    rl_lut_fill(&view, lut);
     for (int level = RL_SIMD_SCALAR; level <= rl_simd_supported(); level++) {
         rl_simd_force(level);
         for (size_t i = 0; i < hash_count; i++)
@@ -341,25 +341,25 @@ static void check_ring(const rl_ring *ring, int ids_are_ranks) {
         for (size_t i = 0; i < count; i++)
             CHECK(out[i] == want[from + i], "level %d: owner of word %016" PRIx64, level, copy[i]);
         memset(out, 0xEE, count * sizeof *out);
-        rl_cells_word_owners(&view, cells, copy, count, out);
+        rl_lut_word_owners(&view, lut, copy, count, out);
         for (size_t i = 0; i < count; i++)
-            CHECK(out[i] == positions[want[from + i]], "level %d: cell of word %016" PRIx64, level,
+            CHECK(out[i] == positions[want[from + i]], "level %d: LUT entry of word %016" PRIx64, level,
                   copy[i]);
         memcpy(copy, hashes + from, count * sizeof *copy);
         memset(out, 0xEE, count * sizeof *out);
-        rl_byte_table table = rl_cells_table(&view, cells, out);
+        rl_byte_table table = rl_lut_table(&view, lut, out);
         for (size_t i = 0; i < count; i++) table.out[i] = table.bytes[copy[i] >> table.shift];
         for (size_t i = 0; i < count; i += 1024)
-            rl_cells_settle(&view, copy + i, count - i < 1024 ? count - i : 1024, out + i);
+            rl_lut_settle(&view, copy + i, count - i < 1024 ? count - i : 1024, out + i);
         for (size_t i = 0; i < count; i++)
-            CHECK(out[i] == positions[want[from + i]], "level %d: cell of %016" PRIx64, level,
+            CHECK(out[i] == positions[want[from + i]], "level %d: LUT entry of %016" PRIx64, level,
                   copy[i]);
         free(copy);
         free(out);
         rl_ring_owners(ring, hashes, hash_count, got);
         CHECK(memcmp(got, want, hash_count * sizeof *got) == 0, "level %d", level);
     }
-    free(cells);
+    free(lut);
     check_walks(ring, ids_are_ranks);
     check_arcs(ring, ids_are_ranks);
 }

@@ -13,7 +13,7 @@ TESTS = Path(__file__).resolve().parent.parent
 CSRC = TESTS.parent / "csrc"
 SOURCES = [
     TESTS / "c" / "ring_harness.c",
-    *(CSRC / f"{c}.c" for c in ("ring", "ring_build", "ring_cells")),
+    *(CSRC / f"{c}.c" for c in ("ring", "ring_build", "ring_lut")),
     *(CSRC / f"{c}.c" for c in ("hash", "xxh3", "md5", "crc", "simd")),
 ]
 CC = shutil.which("cc") or shutil.which("gcc")

@@ -1,5 +1,5 @@
 /* There is no gather here.  On a Skylake, it was slower than plain loads. */
-#include "ring_cells.h"
+#include "ring_lut.h"
 
 #include "halves.h"
 #include "simd.h"
@@ -7,48 +7,48 @@
 
 enum {
     OPEN = 255,          /* so positions are below it */
-    BITS_PER_POINT = 6,  /* there are at least 2**6 cells for each point, */
-    CELL_BITS_MAX = 18,  /* as far as they fit a second-level cache */
-    START_BITS_MAX = 15, /* with more points, too many cells would be open */
-    FILL_STEP = 64,      /* so many cells are filled with one write */
+    BITS_PER_POINT = 6,  /* there are at least 2**6 entries for each point, */
+    LUT_BITS_MAX = 18,   /* as far as they fit a second-level cache */
+    START_BITS_MAX = 15, /* with more points, too many entries would be open */
+    FILL_STEP = 64,      /* so many entries are filled with one write */
     BLOCK = 1024,        /* so many keys are looked up together */
 };
 
-static uint32_t cell_bits(const rl_ring *ring) {
+static uint32_t lut_bits(const rl_ring *ring) {
     const uint32_t bits = ring->start_bits + BITS_PER_POINT;
-    return bits < CELL_BITS_MAX ? bits : CELL_BITS_MAX;
+    return bits < LUT_BITS_MAX ? bits : LUT_BITS_MAX;
 }
 
-int rl_cells_pay(const rl_ring_view *view) {
+int rl_lut_pays(const rl_ring_view *view) {
     /* AVX-512 searches sixteen slices at once, which is faster unless ids must be mapped. */
     if (view->ids_are_positions && rl_simd() >= RL_SIMD_AVX512) return 0;
-    return rl_cells_bytes(view) != 0;
+    return rl_lut_bytes(view) != 0;
 }
 
-size_t rl_cells_bytes(const rl_ring_view *view) {
+size_t rl_lut_bytes(const rl_ring_view *view) {
     if (view->id_bound > OPEN || view->ring->start_bits > START_BITS_MAX) return 0;
-    return ((size_t)1 << cell_bits(view->ring)) + FILL_STEP;
+    return ((size_t)1 << lut_bits(view->ring)) + FILL_STEP;
 }
 
-void rl_cells_fill(const rl_ring_view *view, uint8_t *RL_RESTRICT cells) {
+void rl_lut_fill(const rl_ring_view *view, uint8_t *RL_RESTRICT lut) {
     const rl_ring *ring = view->ring;
-    const uint32_t bits = cell_bits(ring);
+    const uint32_t bits = lut_bits(ring);
     size_t filled = 0;
     for (size_t i = 0; i < ring->count; i++) {
-        const size_t cell = (size_t)(ring->tokens[i] >> (64 - bits));
+        const size_t entry = (size_t)(ring->tokens[i] >> (64 - bits));
         const int position = (int)view->ranks[ring->owners[i]];
         /* A write of a fixed size needs no call.  The next point overwrites its excess. */
         do {
-            memset(cells + filled, position, FILL_STEP);
+            memset(lut + filled, position, FILL_STEP);
             filled += FILL_STEP;
-        } while (filled < cell);
-        cells[cell] = OPEN;
-        filled = cell + 1;
+        } while (filled < entry);
+        lut[entry] = OPEN;
+        filled = entry + 1;
     }
-    memset(cells + filled, (int)view->ranks[ring->owners[0]], ((size_t)1 << bits) - filled);
+    memset(lut + filled, (int)view->ranks[ring->owners[0]], ((size_t)1 << bits) - filled);
 }
 
-/* --- keys in open cells --------------------------------------------------------------------- */
+/* --- keys in open entries --------------------------------------------------------------------- */
 
 enum { OPEN_PAD = 8 }; /* lets vector code go past the end of the open keys */
 
@@ -109,17 +109,17 @@ static void settle(const rl_ring_view *view, const uint64_t *keys, int are_words
 
 /* --- lookups -------------------------------------------------------------------------------- */
 
-rl_byte_table rl_cells_table(const rl_ring_view *view, const uint8_t *cells, uint32_t *out) {
-    return (rl_byte_table){cells, 64 - cell_bits(view->ring), out};
+rl_byte_table rl_lut_table(const rl_ring_view *view, const uint8_t *lut, uint32_t *out) {
+    return (rl_byte_table){lut, 64 - lut_bits(view->ring), out};
 }
 
-void rl_cells_settle(const rl_ring_view *view, const uint64_t *hashes, size_t count,
+void rl_lut_settle(const rl_ring_view *view, const uint64_t *hashes, size_t count,
                      uint32_t *out) {
     settle(view, hashes, 0, count, out);
 }
 
 /* The owners of count <= BLOCK hashes. */
-static void block_of_hashes(const rl_ring_view *view, const uint8_t *cells, const uint64_t *hashes,
+static void block_of_hashes(const rl_ring_view *view, const uint8_t *lut, const uint64_t *hashes,
                             size_t count, uint32_t *out) {
 #if RL_X86_64
     if (view->ids_are_positions && rl_simd() >= RL_SIMD_AVX2) { /* faster than the loop below */
@@ -127,52 +127,54 @@ static void block_of_hashes(const rl_ring_view *view, const uint8_t *cells, cons
         return;
     }
 #endif
-    const uint32_t shift = 64 - cell_bits(view->ring);
+    const uint32_t shift = 64 - lut_bits(view->ring);
     volatile uint32_t *one_by_one = out; /* or the compiler assembles vectors, which is slower */
     RL_UNROLL(4)
-    for (size_t i = 0; i < count; i++) one_by_one[i] = cells[hashes[i] >> shift];
+    for (size_t i = 0; i < count; i++) one_by_one[i] = lut[hashes[i] >> shift];
     settle(view, hashes, 0, count, out);
 }
 
 #if RL_X86_64
-/* The cells of eight words. */
-RL_TARGET_AVX2 RL_INLINE void cells_of_words(rl_xxh3_word_keys keys, __m256i shift,
+/* The entries of eight words. */
+RL_TARGET_AVX2 RL_INLINE void entries_of_words(rl_xxh3_word_keys keys, __m256i shift,
                                              const uint64_t *words, uint32_t *indexes) {
     const __m256i tops = rl_halves_xxh3_tops(keys, words);
     _mm256_storeu_si256((__m256i *)indexes, _mm256_srlv_epi32(tops, shift));
 }
 
 /* A whole block of words under XXH3.  The vector units hash ahead while the other units load. */
-RL_TARGET_AVX2 static void block_of_xxh3_avx2(const rl_ring_view *view, const uint8_t *cells,
+RL_TARGET_AVX2 static void block_of_xxh3_avx2(const rl_ring_view *view, const uint8_t *lut,
                                               const uint64_t *words, uint32_t *RL_RESTRICT out) {
     enum { STEP = 8, AHEAD = 64 };
     const rl_xxh3_word_keys keys = rl_xxh3_word_keys_init(view->hasher->seed);
-    const __m256i shift = _mm256_set1_epi32(32 - (int)cell_bits(view->ring));
+    const __m256i shift = _mm256_set1_epi32(32 - (int)lut_bits(view->ring));
     /* Or the compiler would assemble vectors from single bytes, which is slower. */
     volatile uint32_t *one_by_one = out;
     uint32_t indexes[BLOCK];
-    for (size_t i = 0; i < AHEAD; i += STEP) cells_of_words(keys, shift, words + i, indexes + i);
+    for (size_t i = 0; i < AHEAD; i += STEP)
+        entries_of_words(keys, shift, words + i, indexes + i);
     for (size_t i = 0; i < BLOCK; i += STEP) {
-        if (i + AHEAD < BLOCK) cells_of_words(keys, shift, words + i + AHEAD, indexes + i + AHEAD);
+        if (i + AHEAD < BLOCK)
+            entries_of_words(keys, shift, words + i + AHEAD, indexes + i + AHEAD);
         rl_prefetch_beyond(words + i, 2048);
         rl_prefetch_beyond(out + i, 1024);
-        for (size_t j = i; j < i + STEP; j++) one_by_one[j] = cells[indexes[j]];
+        for (size_t j = i; j < i + STEP; j++) one_by_one[j] = lut[indexes[j]];
     }
     settle(view, words, 1, BLOCK, out);
 }
 #endif
 
-void rl_cells_word_owners(const rl_ring_view *view, const uint8_t *cells, const uint64_t *words,
+void rl_lut_word_owners(const rl_ring_view *view, const uint8_t *lut, const uint64_t *words,
                           size_t count, uint32_t *out) {
     size_t i = 0;
 #if RL_X86_64
     if (view->hasher->kind == RL_HASH_XXH3 && rl_simd() >= RL_SIMD_AVX2)
-        for (; count - i >= BLOCK; i += BLOCK) block_of_xxh3_avx2(view, cells, words + i, out + i);
+        for (; count - i >= BLOCK; i += BLOCK) block_of_xxh3_avx2(view, lut, words + i, out + i);
 #endif
     uint64_t hashes[BLOCK];
     for (; i < count; i += BLOCK) {
         const size_t size = count - i < BLOCK ? count - i : BLOCK;
         rl_hash_words(view->hasher, words + i, size, hashes);
-        block_of_hashes(view, cells, hashes, size, out + i);
+        block_of_hashes(view, lut, hashes, size, out + i);
     }
 }

@@ -1,4 +1,4 @@
-"""Lookups through the cells of a small ring give the owners that its points define."""
+"""Lookups through the LUT of a small ring give the owners that its points define."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -30,7 +30,7 @@ def successors(table, hashes: np.ndarray) -> np.ndarray:
     ]
 
 
-def makes_cells(table) -> bool:
+def makes_lut(table) -> bool:
     """Look up enough keys, and return whether the table has grown."""
     before = table.nbytes
     owners(table, np.arange(4 * table.state.point_count + 64))
@@ -38,12 +38,12 @@ def makes_cells(table) -> bool:
 
 
 def warm_up(table) -> None:
-    """A ring that was never changed gets its cells, except with AVX-512, which reads none."""
-    assert makes_cells(table) == (kernels.simd() != "avx512")
+    """A ring that was never changed gets its LUT, except with AVX-512, which reads none."""
+    assert makes_lut(table) == (kernels.simd() != "avx512")
 
 
 def check_borders(table, seed: int = 0) -> None:
-    """Ask for the tokens, the borders of their cells, and the neighbours of both."""
+    """Ask for the tokens, the borders of their entries, and the neighbours of both."""
     tokens = table.state.tokens()[:: 1 + table.state.point_count // 300]
     borders = [tokens >> np.uint64(shift) << np.uint64(shift) for shift in range(46, 59)]
     chance = np.random.default_rng(seed % 99).integers(0, 2**64, 3001, np.uint64)
@@ -71,7 +71,7 @@ def test_crowded_and_equal_tokens(simd, flipped, kept):
 
 @pytest.mark.parametrize("kind", [XXH3, XXH64])
 @pytest.mark.parametrize("size", [64, 511, 512, 513, 1025, 2500])
-def test_columns_give_the_same_owners_with_and_without_cells(simd, kind, size):
+def test_columns_give_the_same_owners_with_and_without_a_lut(simd, kind, size):
     for column in np.arange(size, dtype=np.int32), [f"user:{at}" for at in range(size)]:
         table = ring_table(ring, kind, 7, 0, nodes_of(10), [160] * 10)
         without = owners(table, column)
@@ -79,7 +79,7 @@ def test_columns_give_the_same_owners_with_and_without_cells(simd, kind, size):
         assert np.array_equal(owners(table, column), without)
 
 
-def test_a_changed_ring_gets_new_cells_with_its_new_positions(simd):
+def test_a_changed_ring_gets_a_new_lut_with_its_new_positions(simd):
     base = changing_ring(ring)
     base.build(XXH3, 0, 0, nodes_of(20), [50] * 20)
     first = base.table
@@ -91,19 +91,19 @@ def test_a_changed_ring_gets_new_cells_with_its_new_positions(simd):
         lambda: base.add(1, Named("b"), 70),
     ):
         change()
-        assert makes_cells(base.table)
+        assert makes_lut(base.table)
         check_borders(base.table)
     check_borders(first)
 
 
 @pytest.mark.parametrize(("node_count", "points"), [(256, 1), (2, 16_385)])
-def test_a_larger_ring_has_no_cells(node_count, points):
+def test_a_larger_ring_has_no_lut(node_count, points):
     table = ring_table(ring, XXH3, 0, 0, nodes_of(node_count), [points] * node_count)
-    assert not makes_cells(table)
+    assert not makes_lut(table)
     check_borders(table)
 
 
-def test_cells_are_made_only_after_enough_keys_in_long_calls(simd):
+def test_the_lut_is_made_only_after_enough_keys_in_long_calls(simd):
     table = ring_table(ring, XXH3, 0, 0, nodes_of(10), [100] * 10)
     before = table.nbytes
     for size in [63] * 100 + [1000] * 3:
@@ -113,7 +113,7 @@ def test_cells_are_made_only_after_enough_keys_in_long_calls(simd):
     assert (table.nbytes > before) == (simd != "avx512")
 
 
-def test_threads_may_make_the_cells_at_once():
+def test_threads_may_make_the_lut_at_once():
     words = np.arange(20_000, dtype=np.uint64)
     hashes = hashing.xxh3_64_column(words)
     with ThreadPoolExecutor(4) as pool:
