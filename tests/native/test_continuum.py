@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from ringleader import kernels
 from ringleader._native import continuum as native
 from ringleader._reference import continuum as reference
 from ringleader.errors import LimitError
