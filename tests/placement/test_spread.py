@@ -11,8 +11,16 @@ import pytest
 from placement.test_locators import KINDS
 from vectors.make_plan_pickles import digest
 
-from ringleader import HashRing, Node, Replicas, errors, open_mapped, save_mapped
-from ringleader.placement import KetamaRing, Partitions, Rendezvous, TokenRing, moved, plan_phases
+from ringleader import HashRing, Node, Replicas, errors, limits, open_mapped, save_mapped
+from ringleader.placement import (
+    KetamaRing,
+    Partitions,
+    Rendezvous,
+    ShuffleShards,
+    TokenRing,
+    moved,
+    plan_phases,
+)
 
 KEYS = [f"user:{number}" for number in range(50)]
 NAMES = [f"10.0.0.{number}:11211" for number in range(6)]
@@ -149,6 +157,7 @@ changing = pytest.mark.parametrize(
 def test_a_running_locator_goes_on_without_a_spread(kind, way, caplog):
     ring = kind.make(IN_ONE_ZONE)
     if way is None:
+        ring.get_nodes("key", 2)
         ring.set_nodes([*IN_ONE_ZONE, ELSEWHERE])
     else:
         way(ring, 2)
@@ -201,6 +210,62 @@ def test_a_ring_that_has_given_only_owners_still_asks_for_a_spread():
 
 
 @changing
+def test_a_ring_that_discovery_fills_still_asks(kind):
+    for nodes, policy in ([*IN_ONE_ZONE, ELSEWHERE], 2), ([*IN_DCS, ELSEWHERE.name], EVEN_DC):
+        ring = kind.make(nodes[:1])
+        for count in 2, len(nodes):
+            ring.set_nodes(nodes[:count])
+        with pytest.raises(errors.PolicyError, match=r"spread"):
+            ring.get_nodes("key", policy)
+
+
+def test_one_replica_is_no_check_of_the_datacenters():
+    ring = HashRing([*IN_DCS, "spare"])
+    for way in WAYS:
+        way(ring, Replicas(1, "even-dc"))
+    with pytest.raises(errors.PolicyError, match="spare"):
+        ring.get_nodes("key", EVEN_DC)
+
+
+def replicas_of_tenants(shards, policy):
+    return [shards.subset(tenant).get_nodes("key", policy) for tenant in KEYS]
+
+
+@pytest.mark.parametrize("asked", ["a subset", "a subset that has left the cache", "the fleet"])
+@pytest.mark.parametrize(
+    ("policy", "named", "joining"),
+    [
+        (2, Replicas(2, "node"), {"dc": "eu", "zone": "b"}),
+        (Replicas({"eu": 2}), Replicas({"eu": 2}, "node"), {"dc": "eu", "zone": "b"}),
+        (EVEN_DC, EVEN_DC, {}),
+    ],
+    ids=["number", "by dc", "no dc"],
+)
+def test_subsets_go_on_with_one_warning(asked, policy, named, joining, caplog, monkeypatch):
+    monkeypatch.setattr(limits, "SUBSETS_CACHED_MAX", 8)
+    fleet = HashRing(IN_ONE_ZONE)
+    shards = ShuffleShards(fleet, 3)
+    (fleet if asked == "the fleet" else shards.subset("first")).get_nodes("key", policy)
+    if "cache" in asked:
+        replicas_of_tenants(shards, 1)
+    for changes in 1, 2:
+        fleet.add_nodes(Node(f"new-{changes}-{at}", **joining) for at in range(3))
+        assert replicas_of_tenants(shards, policy) == replicas_of_tenants(shards, named)
+        assert len(caplog.records) == changes
+    with pytest.raises(errors.PolicyError):
+        replicas_of_tenants(pickle.loads(pickle.dumps(shards)), policy)
+
+
+@pytest.mark.parametrize("make", [HashRing, lambda nodes: Partitions(4, 2, nodes)])
+def test_the_subsets_of_a_new_fleet_ask_for_a_spread(make):
+    shards = ShuffleShards(make(IN_ZONES), 3)
+    replicas_of_tenants(shards, 1)
+    shards.fleet.update_node(NAMES[0], address="elsewhere")
+    with pytest.raises(errors.PolicyError, match="zones"):
+        replicas_of_tenants(shards, 2)
+
+
+@changing
 @pytest.mark.ci
 @pytest.mark.daily("HashRing", "Maglev")
 def test_a_forgotten_dc_is_refused_unless_the_locator_runs(kind, caplog):
@@ -213,6 +278,7 @@ def test_a_forgotten_dc_is_refused_unless_the_locator_runs(kind, caplog):
             way(new, other)
     asked.get_nodes("key", EVEN_DC)
     asked.add_node(spare)
+    told.lookup_replicas(KEYS, EVEN_DC)
     told.set_nodes([*IN_DCS, spare])
     named = kind.make([*IN_DCS, Node(spare, dc="unknown")])
     for ring in asked, told:
