@@ -71,11 +71,11 @@ def test_a_move_ends_with_each_key_on_its_new_owner(name, leaves):
     holders = {key: {owner} for key, owner in before.items()}
     for phase in plan_phases(old, new):
         for transfer in pickle.loads(pickle.dumps(list(phase.transfers))):
-            for key in transfer.select(keys):
+            for key in transfer.select(keys, as_bytes=name == "pymemcache"):
                 assert transfer.source in holders[key]
                 holders[key].add(transfer.target)
         for drop in phase.drops:
-            for key in drop.select(keys):
+            for key in drop.select(keys, as_bytes=name == "pymemcache"):
                 holders[key].remove(drop.node)
         assert all(holders[key].issuperset(phase.readers(key)) for key in keys)
     assert holders == {key: {owner} for key, owner in after.items()}
