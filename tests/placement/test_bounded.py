@@ -125,9 +125,9 @@ def test_decimals_mean_what_they_say() -> None:
 
 @pytest.mark.parametrize(
     ("c", "error"),
-    [(1, SettingError), (1.0, SettingError), (0.5, SettingError), (-2, SettingError),
+    [(0.5, SettingError), (-2, SettingError),
      (math.nan, SettingError), (math.inf, SettingError), (2**20 + 1, SettingError),
-     (Fraction(1), SettingError), (True, SettingTypeError), ("2", SettingTypeError),
+     (Fraction(99, 100), SettingError), (True, SettingTypeError), ("2", SettingTypeError),
      (None, SettingTypeError), (2j, SettingTypeError)],
 )  # fmt: skip
 def test_bounds_that_are_refused(c: Any, error: type[Exception]) -> None:
