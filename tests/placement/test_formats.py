@@ -407,10 +407,10 @@ def test_equal_points_belong_to_the_first_listed(
     make: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By tokens of a test's own: real ones hardly ever meet."""
-    same = [np.array([5, 9], np.uint64), np.array([9, 2], np.uint64)]
-    monkeypatch.setattr(make, "_counts", lambda self, live: [2, 2])
-    monkeypatch.setattr(make, "_points", lambda self, live, counts: same)
-    for servers, owners in ((["a", "b"], [1, 0, 0]), (["b", "a"], [0, 1, 1])):
+    points = {"a": np.array([5, 9], np.uint64), "b": np.array([9, 2, 2], np.uint64)}
+    monkeypatch.setattr(make, "_counts", lambda self, live: [len(points[n.name]) for n in live])
+    monkeypatch.setattr(make, "_points", lambda self, live, _: [points[n.name] for n in live])
+    for servers, owners in ((["a", "b"], [1, 0, 0]), (["b", "a"], [1, 0, 1])):
         ring = make(servers)
         assert ring.tokens.tolist() == [2, 5, 9]
         assert ring.token_owners.tolist() == owners

@@ -349,7 +349,8 @@ class CustomRing(PointRing):
         body.nodes(nodes)
         _write_numbers(body, cast("list[int]", list(self._points)))
         positions = {node.name: position for position, node in enumerate(nodes)}
-        body.array(np.array([positions[name] for name in self._points.values()], np.uint32))
+        owners = map(positions.__getitem__, self._points.values())
+        body.array(np.fromiter(owners, np.uint32, len(self._points)))
         return saved.frame(KIND, body)
 
     @classmethod
@@ -474,9 +475,13 @@ def _check_distinct(tokens: Sequence[int], places: Sequence[int], digest: Digest
 
 
 def _write_numbers(body: saved.Writer, numbers: Sequence[int]) -> None:
-    width = max((number.bit_length() for number in numbers), default=0) // 8 + 1
+    width = max(max(numbers, default=0), -min(numbers, default=0)).bit_length() // 8 + 1
     body.put("IH", len(numbers), width)
-    body.data += b"".join(number.to_bytes(width, "little", signed=True) for number in numbers)
+    if width > 8:
+        body.data += b"".join([number.to_bytes(width, "little", signed=True) for number in numbers])
+    else:
+        words = np.fromiter(numbers, "<i8", len(numbers))
+        body.data += words.view(np.uint8).reshape(-1, 8)[:, :width].tobytes()
 
 
 def _read_numbers(reader: saved.Reader) -> list[int]:
