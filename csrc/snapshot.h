@@ -41,18 +41,6 @@ void rl_snapshot_of_ring(rl_snapshot *snapshot, const rl_ring_view *view, uint32
 void rl_snapshot_of_placer(rl_snapshot *snapshot, const rl_placer *placer, uint32_t node_count,
                            int ints_as_text);
 
-/* Look up `count` keys, which are spans if `words` is NULL. Words are hashed as 8 bytes, whatever
- * ints_as_text says. Each key gets `wanted` <= live_count positions in out[], owner first. */
-void rl_snapshot_lookup(const rl_snapshot *snapshot, const uint64_t *words, const rl_span *spans,
-                        size_t count, size_t wanted, uint32_t *out, uint64_t *seen);
-/* The same for the keys' hashes, unless the placer takes their bytes. */
-void rl_snapshot_lookup_hashes(const rl_snapshot *snapshot, const uint64_t *hashes, size_t count,
-                               size_t wanted, uint32_t *out, uint64_t *seen);
-/* The size of `seen`, which is all zero before and after. It may be NULL if wanted is 1. */
-RL_INLINE size_t rl_snapshot_seen_words(const rl_snapshot *snapshot) {
-    return snapshot->id_bound / 64 + 1;
-}
-
 /* The owner of a text of `length` code points of `width` (1, 2 or 4) bytes each, or one of these. */
 #define RL_OWNER_SURROGATE UINT32_MAX
 #define RL_OWNER_NO_MEMORY (UINT32_MAX - 1)

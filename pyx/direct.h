@@ -23,8 +23,7 @@ typedef struct rl_column_calls {
 } rl_column_calls;
 
 typedef struct rl_table_calls {
-    PyTypeObject *type; /* of `table` below; only a snapshot may have a subtype. A chooser
-                         * of replicas.pyx has only `replicas`. */
+    PyTypeObject *type; /* of `table` below. A chooser of replicas.pyx has only `replicas`. */
     /* out[lo:hi] = the positions of the owners of keys [lo, hi). Returns 1, or 0 if a key cannot be
      * decoded (scratch->error says why) or no node has a positive weight. May release the GIL.
      * It frees the memory of the scratch. */

@@ -132,6 +132,7 @@ PAGES = (
                 (
                     Entry("ringleader.Snapshot", ALL, inherited=True, constructor=False),
                     Entry("ringleader.get_include"),
+                    Entry("ringleader.numba.owners"),
                     Entry("ringleader.numba.owner"),
                     Entry("ringleader.numba.snapshot_type"),
                 ),

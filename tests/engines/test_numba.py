@@ -19,7 +19,7 @@ try:
 except ImportError:
     give_up("numba is not installed: .ci/engines")
 
-from ringleader.numba import owner, snapshot_type
+from ringleader.numba import owner, owners, snapshot_type
 
 
 @numba.njit(nogil=True)
@@ -48,6 +48,39 @@ def test_numba_gets_the_answers_of_python(kind: str) -> None:
     for keys in (TEXTS, raw, [*map(bytearray, raw)], arrays, strided):
         assert [one(snapshot, key) for key in keys] == expected
         assert [owner(snapshot, key) for key in keys] == expected
+
+
+@numba.njit(nogil=True)
+def many(snapshot, keys, out):
+    owners(snapshot, keys, out)
+
+
+@pytest.mark.parametrize("kind", LOCATORS)
+def test_arrays_get_the_owners_of_python(kind):
+    locator = LOCATORS[kind]()
+    long = np.random.default_rng(1).integers(0, 2**64, 1500, np.uint64)
+    long.flags.writeable = False
+    for keys in np.array(SIGNED), np.array(UNSIGNED, np.uint64), long, long[:0]:
+        for call in many, owners:
+            out = np.full(len(keys), 2**32 - 1, np.uint32)
+            call(locator.snapshot(), keys, out)
+            assert out.tolist() == locator.lookup(keys).tolist()
+
+
+def test_arrays_that_do_not_fit_are_refused():
+    ring, keys, out = HashRing(NAMES), np.arange(8), np.full(8, 77, np.uint32)
+    for call in many, owners:
+        for unfit in out[:7], keys.view(np.uint32)[8:]:
+            with pytest.raises(errors.OutputError):
+                call(ring.snapshot(), keys, unfit)
+    assert (keys.tolist(), out.tolist()) == ([*range(8)], [77] * 8)
+    frozen = out.view()
+    frozen.flags.writeable = False
+    for wrong in (keys[::2], out[:4]), (keys * 1.0, out), (keys, keys), (keys, frozen):
+        with pytest.raises(numba.TypingError, match="contiguous"):
+            many(ring.snapshot(), *wrong)
+    with pytest.raises(errors.NodeTypeError):
+        owners(ring, keys, out)
 
 
 def test_keys_that_compiled_code_makes() -> None:
@@ -109,10 +142,11 @@ def test_bad_arguments_are_refused() -> None:
         numba.njit(lambda key: owner(snapshot, key))(5)
 
 
-def test_the_program_of_the_manual_also_runs_from_the_cache(tmp_path: Path) -> None:
-    shown = save_files(tmp_path, "count.py")
+@pytest.mark.parametrize("program", ["count_ids.py", "count.py"])
+def test_the_programs_of_the_manual_also_run_from_the_cache(tmp_path: Path, program: str) -> None:
+    shown = save_files(tmp_path, program)
     for event in ("data saved", "data loaded"):
-        done = run_python(tmp_path, "-W", "error", "count.py", NUMBA_DEBUG_CACHE="1")
+        done = run_python(tmp_path, "-W", "error", program, NUMBA_DEBUG_CACHE="1")
         assert done.stdout.endswith(shown), done.stderr
         assert event in done.stdout
 

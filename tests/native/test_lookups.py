@@ -1,10 +1,12 @@
 """The direct path of `lookup`, `lookup_names` and `group_keys` against the general path."""
 
+import array
 import gc
 import inspect
 import itertools
 import pickle
 import sys
+from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -135,6 +137,7 @@ def test_replicas_and_their_groups_are_those_of_the_general_path(make: Callable[
 COLLECTIONS: list[Callable[[list[Any]], Any]] = [
     set,
     frozenset,
+    deque,
     lambda keys: dict.fromkeys(keys).keys(),
     lambda keys: dict(enumerate(keys)).values(),
     lambda keys: (key for key in keys),
@@ -153,6 +156,53 @@ def test_other_collections_answer_as_their_lists(collect: Any) -> None:
     keys = list(range(limits.ITERATOR_CHUNK_KEYS + 1))
     for some in (keys, keys[:-1]):
         assert np.array_equal(ring.lookup(collect(some)), ring.lookup(list(collect(some))))
+
+
+def typed_columns():
+    pa, pl, pd = map(pytest.importorskip, ("pyarrow", "polars", "pandas"))
+    texts = [f"user:{number % 3}" for number in range(40)]
+    for keys in texts, texts[:2], [-1, 5], [], ["a", None], [1.5]:
+        yield from (pa.array(keys), pl.Series(keys), pd.Series(keys), pd.Index(keys))
+        yield from (pa.table({"a": keys}), pl.DataFrame({"a": keys}), pd.DataFrame({"a": keys}))
+        yield pd.Series(pd.Categorical(pd.Index(keys, object)))
+    yield pa.array(texts).dictionary_encode()
+    yield pa.chunked_array([texts[:3], texts[3:]])
+    yield pa.table({"a": [1], "b": [2]})
+    yield pl.Series([b"a", 5], dtype=pl.Object)
+    yield from (np.ma.array([1, 2]), np.ma.array([1, 2], mask=[0, 1]), array.array("q", [3, 4]))
+
+
+@pytest.mark.parametrize("kind", ["ring", "empty ring", "ketama text", "pymemcache"])
+def test_typed_columns_get_the_results_and_errors_of_the_general_path(kind):
+    locator = LOCATORS[kind]()
+    calls = [CALLS[0], CALLS[2], CALLS[4], ("lookup_replicas", {"n": 2})]
+    for keys, (name, options) in itertools.product(typed_columns(), calls):
+        direct = getattr(BaseLocator, name)
+        wanted = outcome(direct.__wrapped__, locator, keys, **options)
+        assert outcome(direct, locator, keys, **options) == wanted, (name, keys)
+
+
+def test_a_type_of_column_takes_the_general_path_only_once(monkeypatch):
+    pa, pl, pd = map(pytest.importorskip, ("pyarrow", "polars", "pandas"))
+    ring, typed = changed_ring(), [make(["a", "b"]) for make in (pa.array, pl.Series, pd.Series)]
+    wanted = [ring.lookup(keys).tolist() for keys in typed]
+    monkeypatch.delattr(base_locator, "columns")
+    assert [ring.lookup(keys).tolist() for keys in typed] == wanted
+
+
+@pytest.mark.parametrize("kind", ["ring", "empty ring", "ketama text", "maglev", "jump"])
+def test_handoffs_are_those_of_the_general_path(kind):
+    locator = LOCATORS[kind]()
+    general = inspect.unwrap(BaseLocator.handoffs)
+
+    def names(call, *arguments):
+        try:
+            return call(locator, *arguments)
+        except errors.RingleaderError as error:
+            return type(error), str(error)
+
+    for given in itertools.product(["a", 7, None], [0, 2, 1, 9, 2**70], [0, 1, 20, 2**70, -1]):
+        assert names(BaseLocator.handoffs, *given) == names(general, *given), given
 
 
 def test_long_ranges_of_any_numbers() -> None:
@@ -175,6 +225,25 @@ def test_a_snapshot_has_the_results_and_errors_of_its_locator(kind: str) -> None
 def test_a_snapshot_of_a_column_of_several_runs() -> None:
     ring, keys = changed_ring(), np.arange(limits.KERNEL_RUN_KEYS + 5)
     assert np.array_equal(ring.snapshot().lookup(keys), ring.lookup(keys))
+
+
+def test_a_mapped_ring_gets_a_lut_with_its_positions(simd, tmp_path):
+    ring, keys = changed_ring(), np.arange(10_000)
+    ring.set_weight(NAMES[1], 0)
+    save_mapped(ring, tmp_path / "ring")
+    mapped = open_mapped(tmp_path / "ring")
+    for column in keys, keys, keys.astype("S5"):
+        assert np.array_equal(mapped.lookup(column), ring.lookup(column))
+
+
+def test_a_snapshot_takes_no_option_of_a_locator():
+    snapshot = changed_ring().snapshot()
+    snapshot.lookup_replicas(["a"], 2)
+    for options in {"exclude": frozenset()}, {"allow_fewer": True}:
+        with pytest.raises(TypeError, match="unexpected"):
+            snapshot.lookup_replicas(["a"], 2, **options)
+    with pytest.raises(errors.SettingTypeError):
+        snapshot.lookup_replicas(["a"], Replicas(2))
 
 
 def test_snapshots_and_mapped_rings_do_not_take_the_general_path(

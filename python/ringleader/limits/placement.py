@@ -54,6 +54,9 @@ PROBES_MAX: Final = 1024
 REPLICAS_MAX: Final = 255
 #: Policies whose precomputed tables a locator caches. The oldest is dropped for a new one.
 POLICIES_CACHED_MAX: Final = 8
+#: Other answers that a locator caches because they read all its nodes, such as the categories of
+#: `lookup_names`. All are dropped for a further one.
+DERIVED_CACHED_MAX: Final = 32
 #: Sets of excluded nodes whose prepared tables a locator caches, and as many that are not prepared
 #: yet. The oldest is dropped for a new one. An `Exclusion` keeps its own table besides.
 EXCLUSIONS_CACHED_MAX: Final = 8

@@ -11,7 +11,6 @@ from functools import partial
 from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import NodeTypeError
-from ringleader.placement import tables
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
@@ -21,9 +20,10 @@ if TYPE_CHECKING:
     import numpy.typing as npt
 
     from ringleader import keys as columns
-    from ringleader.placement import owners
+    from ringleader.placement import foreign, owners
     from ringleader.placement.foreign import IntKeys
     from ringleader.placement.signatures import Direct
+    from ringleader.placement.tables import Placer
 
     type State = kernels.placer.State
     type Watcher = kernels.snapshot.Watcher
@@ -31,8 +31,21 @@ else:
     State = Watcher = object  # only the type checker has these protocols
     typing, np, npt = LazyModule("typing"), LazyModule("numpy"), LazyModule("numpy.typing")
     columns, owners = LazyModule("ringleader.keys"), LazyModule("ringleader.placement.owners")
+    foreign = LazyModule("ringleader.placement.foreign")
 
-DIRECT: Direct[typing.NoReturn] = tables.DIRECT
+DIRECT: Direct[typing.NoReturn] = kernels.lookups.DirectPath(kernels, True)  # type: ignore[assignment]
+
+
+class _Numbered:
+    """Stands for the numbered buckets of a table, whose names are made on demand."""
+
+    is_numbered = True
+
+    def __init__(self, names: Sequence[str]) -> None:
+        self.names = names
+
+    def __len__(self) -> int:
+        return len(self.names)
 
 
 class Snapshot(kernels.snapshot.SnapshotBase):
@@ -52,7 +65,9 @@ class Snapshot(kernels.snapshot.SnapshotBase):
     without the interpreter.
     """
 
-    __slots__ = ("__weakref__", "_name_tuple")
+    __slots__ = ("__weakref__", "_column_table", "_int_key", "_name_tuple")
+    _column_table: Placer
+    _int_key: Watcher | None  # it is set with `_column_table`, and is that of a locator
     _name_tuple: tuple[str, ...]
     _every_key: object = None  # the direct path of columns asks, as it asks a locator
 
@@ -89,7 +104,9 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         return reversed(self._names)
 
     def __contains__(self, name: object) -> bool:
-        return getattr(name, "name", name) in self._all_names()
+        # A tuple of very many numbered buckets would fill the memory.
+        names = self.names if len(self) <= limits.CATEGORIES_MAX else self._names
+        return getattr(name, "name", name) in names
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {len(self)} nodes>"
@@ -114,15 +131,25 @@ class Snapshot(kernels.snapshot.SnapshotBase):
             "snapshot in the other process"
         )
 
-    def _all_names(self) -> Sequence[str]:
-        """`names`, unless they are so many numbered buckets that a tuple would fill the memory."""
-        return self.names if len(self) <= limits.CATEGORIES_MAX else self._names
-
     def _column_for(self, keys: columns.KeyColumn) -> columns.KeyColumn:
         return keys
 
-    def _watched(self, kernel: columns.Kernel) -> columns.Kernel:
-        return kernel if self._watcher is None else self._watcher.around(kernel)
+    def _for_columns(self) -> Placer:
+        """The table that looks up columns. The first of them makes it, so `snapshot()` is quick."""
+        if not hasattr(self, "_column_table"):
+            self._check_wanted(1)
+            names: typing.Any = self._names  # they stand for the nodes, which a lookup only counts
+            table: Placer = kernels.placer.Placer(
+                self._state, *((names, names) if type(names) is tuple else [_Numbered(names)])
+            )
+            table.needs_spread = self._lacks_spread
+            is_text = self._watcher is None and self._int_keys == "text"
+            self._int_key = foreign.IntKeys("text") if is_text else self._watcher
+            self._column_table = table
+        return self._column_table
+
+    def _keyed(self, kernel: columns.Kernel) -> columns.Kernel:
+        return kernel if self._int_key is None else self._int_key.around(kernel)
 
     @DIRECT.lookup
     def lookup(
@@ -135,10 +162,8 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         """The position in `names` of each key's owner. The arguments are those of a locator."""
         if nulls != "refuse":
             return owners.with_nulls(partial(self.lookup, threads=threads), keys, nulls, out)
-        keys = self._column_for(keys)
-        return columns.compute(
-            keys, self._watched(self._lookup), "uint32", None, out, threads, by_value=True
-        )
+        kernel, keys = self._keyed(self._for_columns().lookup), self._column_for(keys)
+        return columns.compute(keys, kernel, "uint32", None, out, threads, by_value=True)
 
     @DIRECT.lookup_replicas
     def lookup_replicas(
@@ -158,10 +183,8 @@ class Snapshot(kernels.snapshot.SnapshotBase):
             return owners.with_nulls(
                 partial(self.lookup_replicas, n=n, threads=threads), keys, nulls, out
             )
-        keys = self._column_for(keys)
-        return columns.compute(
-            keys, self._watched(self._lookup_replicas), "uint32", n, out, threads, by_value=True
-        )
+        kernel, keys = self._keyed(self._for_columns().lookup_replicas), self._column_for(keys)
+        return columns.compute(keys, kernel, "uint32", n, out, threads, by_value=True)
 
     @DIRECT.lookup_names
     def lookup_names(
@@ -174,7 +197,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
     ) -> typing.Any:
         """The name of each key's owner. The arguments and the result are those of a locator."""
         return owners.named(
-            partial(self.lookup, threads=threads), self._all_names(), keys, to, nulls
+            partial(self.lookup, threads=threads), self._for_columns(), keys, to, nulls
         )
 
     @DIRECT.group_keys
@@ -191,7 +214,7 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         lookup = partial(self.lookup, threads=threads)
         if n is not None:
             lookup = partial(self.lookup_replicas, n=self._check_wanted(n), threads=threads)
-        return owners.grouped(lookup, self._all_names(), keys, rows, nulls)
+        return owners.grouped(lookup, self._for_columns().names, keys, rows, nulls)
 
 
 class CheckedSnapshot(Snapshot):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from operator import attrgetter
 
-from ringleader import kernels
+from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
 
 TYPE_CHECKING = False  # `typing` is slow to import
@@ -37,6 +37,21 @@ def needs_spread(table: Placer) -> bool:
     if table.needs_spread is None:
         table.needs_spread = not table.is_numbered and len(set(map(_PLACE, table.nodes))) > 1
     return table.needs_spread
+
+
+def derived[Answer, *Rest](
+    table: Placer, function: Callable[[Placer, *Rest], Answer], *rest: *Rest
+) -> Answer:
+    """`function(table, *rest)`, which reads all nodes, and which the table therefore keeps.
+
+    Nobody may change the answer, and it must not refer to the table.
+    """
+    key, kept = (function, *rest), table.derived
+    if (answer := kept.get(key)) is None:
+        if len(kept) >= limits.DERIVED_CACHED_MAX:
+            kept.clear()
+        answer = kept[key] = function(table, *rest)
+    return answer  # type: ignore[return-value]
 
 
 class TableLocator:
