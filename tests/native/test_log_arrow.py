@@ -48,3 +48,12 @@ def test_nulls_are_refused_unless_a_slice_leaves_them_out(kernel):
 def test_a_column_of_numbers_is_refused(kernel):
     with pytest.raises(SettingTypeError, match="must be bytes"):
         kernel.Log().append(1, pa.array([1, 2]))
+
+
+@pytest.mark.parametrize("library", ["polars", "pandas"])
+def test_a_series_is_appended_as_its_list(kernel, library):
+    series, log = pytest.importorskip(library).Series, kernel.Log()
+    log.append(1, series(VALUES))
+    with pytest.raises(SettingTypeError, match="position 1"):
+        log.append(1, series([b"a", None]))
+    assert [payload for _, payload in log] == VALUES

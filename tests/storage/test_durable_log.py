@@ -79,6 +79,16 @@ def test_changes_are_found_again(tmp_path, small):
             call()
 
 
+@pytest.mark.skipif(kernels.PURE, reason="only the kernel's views share the log's memory")
+def test_an_append_after_a_truncation_does_not_copy_the_log(tmp_path):
+    with DurableLog(tmp_path) as log:
+        log.append(1, [b"x" * 50] * 100)
+        before = log.entries(1, 2).payload.ctypes.data
+        log.truncate(50)
+        log.append(1, [b"y"])
+        assert log.entries(1, 2).payload.ctypes.data == before
+
+
 def test_refused_arguments_change_nothing(tmp_path, small):
     with DurableLog(tmp_path) as log:
         log.append(2, [b"a", b"b"])
