@@ -56,6 +56,7 @@ def test_random_changes_give_the_same_continuum(is_ketama: bool, seed: int) -> N
         ours, theirs = rings = tuple(getattr(ring, call)(argument) for ring in rings)
         assert contents(old) == before
         assert contents(ours) == contents(theirs)
+        assert ours.counts() == theirs.counts()
         for name, keys in (
             ("position_above", pool),
             ("position_of", ["key-0", "é", 7, b"k"]),

@@ -193,6 +193,15 @@ def test_ranges_are_slots() -> None:
         Maglev().ranges()
 
 
+def test_ends_of_ranges_are_exact_in_a_large_table(sized: Callable[[int], int]) -> None:
+    size = 65_537 if sized(50) > 1 else 257
+    maglev = Maglev(NAMES[:3], table_size=size)
+    last = np.flatnonzero(np.append(np.diff(maglev.slots) != 0, True)).tolist()
+    ends = maglev.ranges().ends
+    assert ends.tolist() == [-(-(slot + 1) * 2**64 // size) - 1 for slot in last]
+    assert maglev._as_hashes(ends)[1].tolist() == last
+
+
 def test_what_moves_besides_what_has_to(sized: Callable[[int], int]) -> None:
     """The figures of the docstring, roughly."""
     if sized(50) == 1:

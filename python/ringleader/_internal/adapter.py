@@ -4,7 +4,7 @@ from __future__ import annotations
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Hashable, Iterator, Mapping
+    from collections.abc import Callable, Hashable, Iterator, Mapping
     from typing import Self
 
 
@@ -23,6 +23,10 @@ class Adapter:
 
     def _ringleader_order(self, key: object) -> Iterator[Hashable]:
         """The key's nodes, beginning with its owner. A node may come more than once."""
+        raise NotImplementedError
+
+    def _ringleader_owner(self) -> Callable[..., Hashable | None]:
+        """The quickest function from a key to the first node of its order, or to None."""
         raise NotImplementedError
 
     def _ringleader_detached(self) -> Self:

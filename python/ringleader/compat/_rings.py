@@ -7,7 +7,7 @@ publishes it with one assignment. So a reader needs no lock, and a failed change
 from __future__ import annotations
 
 import copyreg
-from collections import Counter, namedtuple
+from collections import namedtuple
 from itertools import chain
 
 from ringleader import forks, limits
@@ -125,7 +125,7 @@ class DropIn(Adapter):
     def _ringleader_weights(self) -> Mapping[Hashable, float]:
         # Points, not settings, say what a node gets: a ring may keep some after a change.
         state = self._ringleader_state
-        return dict.fromkeys(state.nodes, 0) | Counter(state.walk(0))
+        return dict.fromkeys(state.nodes, 0) | state.points.counts()
 
     def __reduce__(self) -> tuple[Any, ...]:
         return vars(copyreg)["__newobj__"], (type(self),), self.__getstate__()

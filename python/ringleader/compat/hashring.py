@@ -15,7 +15,7 @@ from ringleader.kernels import continuum
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Collection, Hashable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
     from typing import Any
 
 __all__ = ["HashRing"]
@@ -99,6 +99,9 @@ class HashRing(DropIn):
                 seen.add(label)
                 if node:
                     yield node
+
+    def _ringleader_owner(self) -> Callable[..., Hashable | None]:
+        return self.get_node
 
     def _ringleader_order(self, key: Any) -> Iterator[Hashable]:
         if (position := self.get_node_pos(key)) is not None:

@@ -122,6 +122,9 @@ class Hasher(Adapter):
     def _ringleader_weights(self) -> Mapping[Hashable, float]:
         return dict.fromkeys(self.nodes, 1)
 
+    def _ringleader_owner(self) -> Callable[..., Hashable | None]:
+        return self.get_node
+
     def _ringleader_order(self, key: object) -> Iterator[Hashable]:
         """The next node is the one that `HashClient` asks once those before it are dead."""
         if (node := self.get_node(key)) is not None:

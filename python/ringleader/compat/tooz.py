@@ -17,7 +17,7 @@ from ringleader.kernels import continuum, digests
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Hashable, Iterable, Iterator
+    from collections.abc import Callable, Hashable, Iterable, Iterator
     from typing import Any
 
 __all__ = ["HashRing", "UnknownNode"]
@@ -183,6 +183,9 @@ class HashRing(DropIn):
         points, weights, _ = state
         empty, is_md5 = _empty(self._hash_function), self._ringleader_is_md5
         return _tooz_nodes(points, weights, empty, is_md5, data, ignore_nodes, replicas)
+
+    def _ringleader_owner(self) -> Callable[..., Hashable | None]:
+        return lambda key: next(iter(self.get_nodes(key, set())), None)
 
     def _ringleader_order(self, key: Any) -> Iterator[Hashable]:
         seen: set[Hashable] = set()

@@ -23,7 +23,7 @@ from ringleader.errors import (
 )
 from ringleader.keys import Column, KeyColumn, check_out
 from ringleader.placement.basic_locator import BasicLocator
-from ringleader.placement.node import Node, sorted_nodes
+from ringleader.placement.node import Node, node_maker, sorted_nodes
 from ringleader.placement.own_keys import own_keys
 from ringleader.placement.tables import TableLocator
 from ringleader.placement.topology import Replicas
@@ -33,12 +33,44 @@ from ringleader.placement.values import checked_int
 class _Members:
     """The nodes of a function, by position and by name."""
 
+    _checked: Replicas | None = None  # the last policy that these nodes could satisfy
+
     def __init__(self, nodes: Sequence[Node]) -> None:
         self.nodes = tuple(nodes)
         self.names = tuple(node.name for node in nodes)
         self.positions = {name: position for position, name in enumerate(self.names)}
 
+    def check(self, policy: Replicas) -> None:
+        if policy is not self._checked:
+            policy.check(self.nodes)
+            self._checked = policy
+
+    def distinct(self, answer: object) -> Iterator[int]:
+        """The distinct positions in an answer of the function."""
+        if type(answer) is not list:
+            if isinstance(answer, Set) and len(answer) > 1:
+                raise NodeTypeError("the function has returned a set, which has no first node")
+            if isinstance(answer, str | bytes) or not isinstance(answer, Iterable):
+                answer = [answer]
+        seen = set()
+        for node in answer:
+            if (position := self.position(node)) not in seen:
+                seen.add(position)
+                yield position
+
+    def first(self, answer: object, key: object) -> int:
+        """The position of the owner in the function's answer for this key."""
+        if type(answer) is int and 0 <= answer < len(self.nodes):
+            return answer
+        if type(answer) is list and answer:
+            return self.position(answer[0])
+        for position in self.distinct(answer):
+            return position
+        raise _too_few(1, key, 0)
+
     def position(self, answer: object) -> int:
+        if type(answer) is str and answer in self.positions:
+            return self.positions[answer]
         if isinstance(answer, Node):
             answer = answer.name
         if isinstance(answer, str):
@@ -60,12 +92,15 @@ class _Members:
         return index
 
 
+_NO_MEMBERS = _Members(())
+
+
 class _Adapted:
     """An adapter of `ringleader.compat` as a function. A node's name is its text."""
 
     def __init__(self, adapter: Adapter) -> None:
         self.adapter = adapter
-        self._seen: tuple[object, _Members] = (None, _Members(()))
+        self._seen: tuple[object, _Members] = (None, _NO_MEMBERS)
 
     def __call__(self, key: object) -> Iterator[str]:
         return map(_text, self.adapter._ringleader_order(key))
@@ -75,7 +110,7 @@ class _Adapted:
         version, seen = self.adapter._ringleader_version(), self._seen
         if seen[0] != version:
             weights = self.adapter._ringleader_weights()
-            nodes = sorted_nodes(Node(_text(node), weight) for node, weight in weights.items())
+            nodes = sorted_nodes(node_maker.made([*map(_text, weights)], [*weights.values()], Node))
             self._seen = seen = version, _Members(nodes)
         return seen[1]
 
@@ -128,14 +163,13 @@ class FunctionLocator:
         )
 
     def _now(self) -> _Members:
-        return self._function.members() if isinstance(self._function, _Adapted) else self._members
+        return self._function.members() if type(self._function) is _Adapted else self._members
 
     def copy(self) -> Self:
         """Return a locator with the same function and nodes."""
-        clone = copy(self)
         if isinstance(self._function, _Adapted):  # it must not follow the adapter's changes
-            clone._function = _Adapted(copy(self._function.adapter)._ringleader_detached())
-        return clone
+            return cast("Self", _adapted(copy(self._function.adapter)._ringleader_detached()))
+        return copy(self)
 
     @property
     def nodes(self) -> tuple[Node, ...]:
@@ -159,43 +193,52 @@ class FunctionLocator:
     def __reversed__(self) -> Iterator[str]:
         return reversed(self.names)
 
-    def _met(self, members: _Members, key: object, at: int = -1) -> Iterator[int]:
-        """The distinct positions that the function gives a key, which is at `at` in its column."""
+    def _answer(self, members: _Members, key: object, at: int = -1) -> object:
+        """What the function gives a key, which is at `at` in its column."""
         if key is None:
             raise _missing_key(at)
         if not members.nodes:
             raise EmptyRingError("there are no nodes to place keys on")
-        answer = self._function(key)
-        if isinstance(answer, Set) and len(answer) > 1:
-            raise NodeTypeError("the function has returned a set, which has no first node")
-        is_one = isinstance(answer, str | bytes) or not isinstance(answer, Iterable)
-        seen = set()
-        for node in [answer] if is_one else cast("Iterable[object]", answer):
-            if (position := members.position(node)) not in seen:
-                seen.add(position)
-                yield position
+        return self._function(key)
+
+    def _owners(self, members: _Members, keys: Iterable[object]) -> list[int]:
+        function, positions = self._function, members.positions
+        if is_adapted := type(function) is _Adapted:
+            function = cast("_Adapted", function).adapter._ringleader_owner()
+        found: list[int] = []
+        for key in keys:
+            if key is None:
+                raise _missing_key(len(found))
+            if type(answer := function(key)) is str and answer in positions:
+                found.append(positions[answer])
+            elif is_adapted:
+                found.append(members.first(() if answer is None else [_text(answer)], key))
+            else:
+                found.append(members.first(answer, key))
+        return found
 
     def _replicas(self, members: _Members, key: object, n: int | Replicas, at: int) -> list[int]:
-        count, met = _count_of(n), self._met(members, key, at)
+        count = _count_of(n)
+        met = members.distinct(self._answer(members, key, at))
         if isinstance(n, Replicas) and (n.by_dc or n.spread != "node"):
             chosen = n.choose(members.nodes[position] for position in met)
             found = [members.positions[node.name] for node in chosen]
         else:
             found = list(islice(met, count))
         if len(found) < count:
-            raise TooFewNodes(
-                f"{count} replicas were asked for, but the key {key!r:.80} has only {len(found)}; "
-                "let the function return a list of the key's nodes, or ask for fewer"
-            )
+            raise _too_few(count, key, len(found))
         return found
 
     def __getitem__(self, key: object) -> str:
         """The name of the node that owns `key`."""
-        return self.get_nodes(key, 1)[0]
+        members = self._now()
+        if type(answer := self._answer(members, key)) is str and answer in members.positions:
+            return answer
+        return members.names[members.first(answer, key)]
 
     def get_node(self, key: object) -> str:
         """The same as `locator[key]`."""
-        return self.get_nodes(key, 1)[0]
+        return FunctionLocator.__getitem__(self, key)
 
     def get_nodes(self, key: object, n: int | Replicas) -> list[str]:
         """The names of the first `n` distinct nodes of the key, or of those that a policy chooses.
@@ -210,7 +253,7 @@ class FunctionLocator:
     def _walk(self, key: object) -> Iterator[str]:
         """All nodes of a positive weight, in the order in which bounded loads try them."""
         members, seen = self._now(), []
-        for position in self._met(members, key):
+        for position in members.distinct(self._answer(members, key)):
             seen.append(position)
             yield members.names[position]
         first, tried = seen[0] if seen else 0, set(seen)
@@ -236,10 +279,14 @@ class FunctionLocator:
         if not members.nodes:
             raise EmptyRingError("there are no nodes to place keys on")
         if isinstance(n, Replicas):
-            n.check(members.nodes)
+            members.check(n)
         elif count > len(members.nodes):
             raise TooFewNodes(f"n={count} nodes were asked for, but there are {len(members.nodes)}")
-        rows = [self._replicas(members, key, n, at) for at, key in enumerate(own_keys(keys))]
+        rows: Sequence[object]
+        if count == 1 and not isinstance(n, Replicas):
+            rows = self._owners(members, own_keys(keys))
+        else:
+            rows = [self._replicas(members, key, n, at) for at, key in enumerate(own_keys(keys))]
         return _into(out, np.array(rows, np.uint32).reshape(-1, count))
 
     def diff(
@@ -261,7 +308,16 @@ class FunctionLocator:
 
 
 def _text(node: object) -> str:
+    if type(node) is str:
+        return node
     return node.decode(errors="backslashreplace") if isinstance(node, bytes) else str(node)
+
+
+def _too_few(count: int, key: object, found: int) -> TooFewNodes:
+    return TooFewNodes(
+        f"{count} replicas were asked for, but the key {key!r:.80} has only {found}; "
+        "let the function return a list of the key's nodes, or ask for fewer"
+    )
 
 
 def _count_of(n: int | Replicas) -> int:
@@ -279,9 +335,15 @@ def _into(out: NDArray[np.uint32] | None, found: NDArray[np.uint32]) -> NDArray[
     return out
 
 
+def _adapted(adapter: Adapter) -> FunctionLocator:
+    locator = FunctionLocator.__new__(FunctionLocator)  # it has no nodes of its own to check
+    locator._function, locator._members = _Adapted(adapter), _NO_MEMBERS
+    return locator
+
+
 def as_locator[Given](given: Given | Adapter) -> Given | BasicLocator:
     """An adapter of `ringleader.compat` as a locator, and anything else as it is."""
-    return FunctionLocator(_Adapted(given), ()) if isinstance(given, Adapter) else given
+    return _adapted(given) if isinstance(given, Adapter) else given
 
 
 def has_function(locator: object) -> bool:

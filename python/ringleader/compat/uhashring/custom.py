@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections import Counter
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Hashable, Iterable
     from typing import Any
 
 
@@ -41,3 +42,6 @@ class CustomPoints:
 
     def point_at(self, position: int) -> Any:
         return self._points[position]
+
+    def counts(self) -> dict[Hashable, int]:
+        return Counter(self._nodes.values())

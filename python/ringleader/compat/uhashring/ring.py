@@ -355,6 +355,9 @@ class HashRing(DropIn, continuum.NodeLookup, _OfNames[Name]):
         if is_empty:
             yield None
 
+    def _ringleader_owner(self) -> Callable[..., Hashable | None]:
+        return self.get_node
+
     def _ringleader_order(self, key: object) -> Iterator[Hashable]:
         state = self._ringleader_state
         if state.points:
