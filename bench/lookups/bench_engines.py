@@ -1,8 +1,8 @@
 """Polars and DuckDB: count the rows of each owner, with a ring and with the engine's own hash.
 
-The own hash gives a number modulo the number of nodes, and the ring gives a name. The time is the
-CPU time of all threads, because the engines use all cores. bench/owners.py measures the engines
-that are too large for this suite.
+The own hash is taken modulo the number of nodes. In Polars it then selects a name, as the ring
+does, and in DuckDB it stays a number. The time is the CPU time of all threads, because the engines
+use all cores. bench/owners.py measures the engines that are too large for this suite.
 """
 
 from collections.abc import Callable
@@ -58,11 +58,12 @@ def test_polars(compare: Compare) -> None:
         return lambda: plan.collect().rows()
 
     peer = "Polars, its own hash"
+    names = (pl.col("id").hash() % NODES).cast(pl.UInt8).cat.to(pl.Enum(ring(NODES).names))
     contestants = [
         counting("ringleader", "ours", count(owner("id", ring(NODES)))),
-        counting(peer, "peer", count(pl.col("id").hash() % NODES)),
+        counting(peer, "peer", count(names)),
     ]
-    compare(Case(f"In Polars: {WORK}", "key", contestants, [Within(1.7, peer)]))
+    compare(Case(f"In Polars: {WORK}", "key", contestants, [Within(1.2, peer)]))
 
 
 def test_duckdb(compare: Compare) -> None:

@@ -47,9 +47,13 @@ HOT_PATHS = Section(
         "text/new_strings",
         "text/column",
         "text/views",
+        "text/names",
         "custom/list[md5]",
         "lookup/array",
+        "lookup/in_numba",
+        "engines/polars",
         "vnodes/build",
+        "vnodes/build_weighted",
         "vnodes/load[10000]",
         "vnodes/set_nodes",
         "log/append",
@@ -74,7 +78,7 @@ HOT_PATHS = Section(
 #: The page's tables of them, each with its suites.
 PATHS_ON_PAGE = {
     "Text keys": ("scalar", "text", "custom"),
-    "The ring": ("lookup", "vnodes"),
+    "The ring": ("lookup", "engines", "vnodes"),
     "The log": ("log",),
     "While nodes are down": ("down",),
 }
@@ -129,7 +133,6 @@ SECTIONS = (
             "policy/get_nodes",
             "compiled/one_key",
             "compiled/second_thread",
-            "engines/polars",
             "engines/duckdb",
             "imports/adapter",
         ),

@@ -83,6 +83,28 @@ def test_views(compare: Compare, kind: str) -> None:
     compare(contest("Polars' views", kind, keys, COLUMN_KEYS, columns.POLARS_NUMBA))
 
 
+@pytest.mark.parametrize("count", [1_000, 100_000])
+def test_names(compare: Compare, count: int) -> None:
+    """ringleader returns a Series of names, and the peer only positions."""
+    pl, pa = pytest.importorskip("polars"), pytest.importorskip("pyarrow")
+    count = scaled(count, count // 5)
+    on, keys = ring(NODES), ids("users", count)
+    series = pl.Series(keys)
+    assert on.lookup_names(series).to_list() == [on[key] for key in keys]
+    contestants = [
+        Contestant(
+            "ringleader",
+            lambda: on.lookup_names(series),
+            count,
+            "ours",
+            answers=lambda: on.lookup(series),
+        ),
+        columns.POLARS_NUMBA.enter(on.tokens, on.token_owners, pa.array(keys, pa.string_view())),
+    ]
+    title = f"`lookup_names` of a Polars column of {count:,} {KINDS['users']}, {NODES} nodes"
+    compare(Case(title, "key", contestants, in_cpu_time=True, rounds=scaled(9, 2)))
+
+
 @pytest.mark.parametrize("kind", ["users", "accents", "cyrillic", "cjk"])
 @pytest.mark.headline("users")
 def test_list(compare: Compare, kind: str) -> None:

@@ -6,7 +6,8 @@ contestants take part only with 1,000 nodes.
 """
 
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from random import Random
 
 import numpy as np
 import pytest
@@ -22,14 +23,21 @@ PACKED = "NumPy sort without an index"
 BUILDING = "building it from the names"
 
 
-def tokens_of(nodes: list[str]) -> np.ndarray:
-    """Return a row of tokens for each node. They are from SplitMix64's finalizer."""
-    seeds = np.array([zlib.crc32(name.encode()) << 32 for name in nodes], np.uint64)
-    tokens = seeds[:, None] + np.arange(VNODES, dtype=np.uint64)
+def seeds_of(nodes: Iterable[str]) -> np.ndarray:
+    return np.array([zlib.crc32(name.encode()) << 32 for name in nodes], np.uint64)
+
+
+def mixed(tokens: np.ndarray) -> np.ndarray:
+    """Apply SplitMix64's finalizer in place."""
     for shift, factor in ((30, 0xBF58476D1CE4E5B9), (27, 0x94D049BB133111EB)):
         tokens ^= tokens >> np.uint64(shift)
         tokens *= np.uint64(factor)
     return tokens
+
+
+def tokens_of(nodes: list[str]) -> np.ndarray:
+    """Return a row of tokens for each node."""
+    return mixed(seeds_of(nodes)[:, None] + np.arange(VNODES, dtype=np.uint64))
 
 
 def with_argsort(nodes: list[str]) -> tuple[np.ndarray, np.ndarray]:
@@ -41,9 +49,20 @@ def with_argsort(nodes: list[str]) -> tuple[np.ndarray, np.ndarray]:
 
 def with_packed_owners(nodes: list[str]) -> tuple[np.ndarray, np.ndarray]:
     """The same with a plain sort, because the low 16 bits of each token hold its owner."""
-    tokens = tokens_of(nodes)
+    return packed(tokens_of(nodes), np.arange(len(nodes), dtype=np.uint64)[:, None])
+
+
+def with_weights(weights: dict[str, float]) -> tuple[np.ndarray, np.ndarray]:
+    """The same for nodes that have different numbers of points."""
+    counts = (np.fromiter(weights.values(), float) * VNODES + 0.5).astype(np.intp)
+    tokens = (seeds_of(weights) - (counts.cumsum() - counts).astype(np.uint64)).repeat(counts)
+    tokens += np.arange(len(tokens), dtype=np.uint64)
+    return packed(mixed(tokens), np.arange(len(weights), dtype=np.uint64).repeat(counts))
+
+
+def packed(tokens: np.ndarray, owners: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     tokens &= ~np.uint64(0xFFFF)
-    tokens |= np.arange(len(nodes), dtype=np.uint64)[:, None]
+    tokens |= owners
     tokens = tokens.ravel()
     tokens.sort()
     return tokens, tokens.astype(np.uint16)
@@ -85,6 +104,21 @@ def test_build(compare: Compare, size: int) -> None:
     goal = Within(1.1, PACKED) if size < 1_000 else Faster(1.3, PACKED)
     rounds = scaled(15 if size <= 10_000 else 3, 2)
     compare(Case(title, "point", contestants, [goal], in_cpu_time=True, rounds=rounds))
+
+
+@pytest.mark.parametrize("size", SIZES[:2])
+def test_build_weighted(compare: Compare, size: int) -> None:
+    nodes = names(scaled(size, 1 + size // 200))
+    weights = dict(zip(nodes, Random(SEED).choices([0.5, 1, 1.5, 2], k=len(nodes)), strict=True))
+    points = HashRing(weights).point_count
+    assert len(with_weights(weights)[0]) == points
+    contestants = [
+        ours(lambda: HashRing(weights), points),
+        Contestant(PACKED, lambda: with_weights(weights), points),
+        only_sorting(points),
+    ]
+    title = f"Place the virtual nodes of {len(nodes):,} nodes with weights"
+    compare(Case(title, "point", contestants, in_cpu_time=True, rounds=scaled(15, 2)))
 
 
 @pytest.mark.parametrize("size", SIZES)

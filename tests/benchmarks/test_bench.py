@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from cluster import wan
 from frameworks.run import ENVIRONMENT
+from support.scale import seeds
 
 from ringleader import kernels
 
@@ -157,6 +158,17 @@ def test_a_run_that_is_cut_off_keeps_what_it_has_measured(tmp_path: Path) -> Non
     assert run["benchmarks"][0]["suite"] == "raft"
     assert len(run["failed"]) == 1
     assert {case.partition("/")[0] for case in run["pending"]} == {"cluster", "locks"}
+
+
+@pytest.mark.parametrize("seed", seeds([0], 1))
+def test_every_cell_of_the_sweep_gives_the_answer_of_its_yardsticks(seed: int) -> None:
+    command = [sys.executable, "-m", "bench.matrix", "--answers", f"--seed={seed}"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, encoding="utf-8", check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    cells, *_, not_offered = (
+        int(part.split()[0]) for part in done.stdout.splitlines()[-1].split(",")
+    )
+    assert not_offered < cells / 10  # an error of the product counts as a call that is not offered
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")

@@ -1,11 +1,12 @@
-"""Loops in numba that find the owner of one key at a time. Import this only if numba is there."""
+"""Loops in numba that find the owners of keys. Import this only if numba is there."""
 
 from typing import Any
 
 import numpy as np
 
 from bench.lookups.jitted import jit, splitmix
-from ringleader.numba import owner
+from ringleader import Snapshot
+from ringleader.numba import owner, owners
 
 
 @jit
@@ -15,7 +16,13 @@ def place(snapshot: Any, keys: Any, out: Any) -> None:
 
 
 @jit
-def place_by_search(tokens: Any, owners: Any, starts: Any, shift: Any, keys: Any, out: Any) -> None:
+def place_in_batches(snapshot: Snapshot, keys: np.ndarray, out: np.ndarray, size: int) -> None:
+    for at in range(0, len(keys), size):
+        owners(snapshot, keys[at : at + size], out[at : at + size])
+
+
+@jit
+def place_by_search(tokens: Any, table: Any, starts: Any, shift: Any, keys: Any, out: Any) -> None:
     """The peer: it searches from the first point of the hash's bucket."""
     for at in range(len(keys)):
         hashed = splitmix(keys[at])
@@ -23,4 +30,4 @@ def place_by_search(tokens: Any, owners: Any, starts: Any, shift: Any, keys: Any
         point += np.uint64(tokens[point] < hashed)
         while tokens[point] < hashed:
             point += np.uint64(1)
-        out[at] = owners[point]
+        out[at] = table[point]
