@@ -108,6 +108,8 @@ COMPARE(less_16, 32, u16, <)
 #define TRUNCATED(x, type, least) (__builtin_fabs(x) < -(double)(least) ? (type)(x) : (least))
 
 CONVERT(u8_to_32, 16, m128i, m512i, u32, from.u8[lane])
+CONVERT(u8_to_64, 8, m128i, m512i, u64, from.u8[lane])
+CONVERT(u16_to_32, 16, m256i, m512i, u32, from.u16[lane])
 CONVERT(u32_to_8, 16, m512i, m128i, u8, (uint8_t)from.u32[lane])
 CONVERT(u32_to_64, 8, m256i, m512i, u64, from.u32[lane])
 CONVERT(i64_to_f64, 8, m512i, m512d, f64, (double)from.i64[lane])
@@ -117,6 +119,9 @@ CONVERT(f64_to_i64, 8, m512d, m512i, i64, TRUNCATED(from.f64[lane], int64_t, INT
 CONVERT(widened, 2, m128i, m512i, u64, from.u64[lane])
 
 #define _mm512_cvtepu8_epi32 emulated_u8_to_32
+#define _mm512_cvtepu8_epi64 emulated_u8_to_64
+#undef _mm512_cvtepu16_epi32
+#define _mm512_cvtepu16_epi32 emulated_u16_to_32
 #define _mm512_cvtepi32_epi8 emulated_u32_to_8
 #define _mm512_cvtepu32_epi64 emulated_u32_to_64
 #define _mm512_cvtepi64_pd emulated_i64_to_f64
