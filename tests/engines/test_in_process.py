@@ -43,7 +43,7 @@ def run(request: pytest.FixtureRequest, database: Any) -> Any:
     """A function that returns the owners of the column "id" of an Arrow table."""
 
     def in_polars(rows: Any, ring: Any = RING, **options: Any) -> Any:
-        df, expression = pl.from_arrow(rows), owner("id", ring, **options)
+        df, expression = pl.from_arrow(rows), owner("id", ring, **({"uuids": False} | options))
         eager, lazy = df.with_columns(expression), df.lazy().with_columns(expression)
         assert lazy.collect_schema()["owner"] == pl.Enum(ring.names)
         assert lazy.collect(engine="in-memory").equals(eager)

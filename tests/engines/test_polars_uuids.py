@@ -1,4 +1,4 @@
-"""Polars forgets that a column of a file has UUIDs, so `owner` tells them from digests by bits."""
+"""Polars forgets that a column of a file has UUIDs, so `owner` asks about each binary column."""
 
 import hashlib
 from uuid import UUID
@@ -17,7 +17,9 @@ DIGESTS = [hashlib.md5(b"%d" % number).digest() for number in range(100)]
 IDS = [UUID(bytes=digest, version=4) for digest in DIGESTS]
 
 
-@pytest.mark.parametrize("ids", [IDS[:8], [UUID(int=0), *IDS], sorted(IDS * 50)], ids=len)
+@pytest.mark.parametrize(
+    "ids", [IDS[:1], [UUID(int=1), *IDS], [UUID(bytes=it) for it in DIGESTS]], ids=len
+)
 def test_the_uuids_of_a_file_need_a_choice(ids, tmp_path):
     column = pa.array([it.bytes for it in ids], pa.uuid())
     pq.write_table(pa.table({"id": column}), tmp_path / "ids.parquet")
@@ -29,7 +31,14 @@ def test_the_uuids_of_a_file_need_a_choice(ids, tmp_path):
         assert found.to_list() == [ring[str(it)] for it in ids]
 
 
-def test_digests_pass_also_if_the_first_ones_look_like_uuids_and_repeat():
-    for keys in (DIGESTS, [it.bytes for it in IDS[:3]] * 100, [IDS[0].bytes] * 100 + DIGESTS):
-        found = pl.DataFrame({"id": keys}).select(owner("id", RING))["owner"]
-        assert found.to_list() == [RING[key] for key in keys]
+@pytest.mark.parametrize("keys", [DIGESTS, [b"", b"user:1"], [IDS[0].bytes] * 9], ids=len)
+def test_other_bytes_need_false_and_keep_their_owners(keys):
+    frame = pl.DataFrame({"id": keys})
+    with pytest.raises(errors.KeyTypeError, match="False"):
+        frame.select(owner("id", RING))
+    found = frame.select(owner("id", RING, uuids=False))["owner"]
+    assert found.to_list() == [RING[key] for key in keys]
+
+
+def test_false_changes_nothing_for_text():
+    assert pl.DataFrame({"id": ["k"]}).select(owner("id", RING, uuids=False)).item() == RING["k"]
