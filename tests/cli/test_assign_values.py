@@ -4,6 +4,7 @@ import csv
 import datetime
 import io
 import random
+import sys
 import zipfile
 from contextlib import suppress
 from pathlib import Path
@@ -425,11 +426,24 @@ def test_every_spelling_of_an_exponent_is_refused(run, key):
 
 @pytest.mark.parametrize("option", ["", "--key-type text"])
 @pytest.mark.parametrize(
-    "keys", [["0,0", "1,0", "7"], ["0,0", "0,1"], ["1E7", "12e45", "1,000", "3,5", "a1.2e3"]]
+    "keys",
+    [["0,0", "1,0", "7"], ["0,0", "0,1"], ["1E7", "12e45", "1,000", "3,5", "a1.2e3", "3.57450e65"]],
 )
 def test_keys_that_only_resemble_floats_stay_as_they_are_written(run, keys, option):
     data = "id;n\n" + "".join(f"{key};1\n" for key in keys)
     assert placed(run, f"- --column id {option}", data)[0] == expected(*keys)
+
+
+@pytest.mark.parametrize("arguments", ["--column id", "--format lines"])
+@pytest.mark.parametrize("last", ["7,0", "7,1"])
+def test_a_note_says_if_all_keys_have_a_decimal_comma(run, monkeypatch, arguments, last):
+    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", 256)
+    keys = [*(f"{number},0" for number in range(1001, 1301)), last]
+    is_table = "id" in arguments
+    data = "id;n\n" * is_table + "".join(f"{key}{';1' * is_table}\n" for key in keys)
+    rows, notes = placed(run, f"- {arguments}", data)
+    assert rows == expected(*keys)
+    assert ("comma" in notes) == (last == "7,0")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
@@ -474,3 +488,11 @@ def test_lines_are_text_for_the_flavor_pymemcache(run, tmp_path, monkeypatch, ha
         ring.write_text(settings + choice + nodes, "utf-8")
         result = run("assign", "-", "--ring", str(ring), "-o", "-", input="\n".join(keys))
         assert result.stdout.splitlines()[1:] == [f"{key},{theirs.get_node(key)}" for key in keys]
+
+
+@pytest.mark.parametrize("name", ["gzip", "zstd", "bz2", "lzma"])
+def test_a_python_without_a_decompressor_names_it(run, monkeypatch, name):
+    data = pytest.importorskip(f"compression.{name}").compress(b"user:1\n")
+    assert placed(run, "-", data)[0] == expected("user:1")
+    monkeypatch.setitem(sys.modules, f"compression.{name}", None)
+    assert f"compression.{name}" in refusal(run, "-", data)
