@@ -123,6 +123,13 @@ def work(token: int, phase: Phase, fleet: Fleet) -> None:
         node.drop(token, drop.select(node.list_keys()))
 
 
+def read_back(token: int, phase: Phase, fleet: Fleet) -> None:
+    """Stop unless the readers of the next phase have the keys, as the routers name them."""
+    for key in (f"{name}:{n}" for name in ROUTERS for n in range(0, KEYS_PER_ROUTER, 2)):
+        if not all(fleet[name].read(token, [key]) for name in phase.readers(key)):
+            raise SystemExit(f"{key} was not copied, so the move stops before it switches.")
+
+
 def coordinate(fleet: Fleet) -> None:
     board = Board()
     routers = [Process(target=route, args=(name, fleet, board), daemon=True) for name in ROUTERS]
@@ -130,6 +137,8 @@ def coordinate(fleet: Fleet) -> None:
         router.start()
     board.filled.wait(timeout=60)
     for token, phase in enumerate(PHASES, start=1):  # the next move would go on counting
+        if phase.action == "switch":
+            read_back(token - 1, phase, fleet)
         board.announce(token, phase)
         time.sleep(GRACE_S)
         for node in fleet.values():

@@ -33,7 +33,7 @@ CHECK = "self._check(token)\n            "
 @pytest.mark.parametrize(
     ("file", "right", "wrong", "noticed"),
     [
-        ("grow.py", "fleet[source].read(token, keys)", "{}", "has None for "),
+        ("grow.py", "fleet[source].read(token, keys)", "{}", "was not copied"),
         ("storage.py", f"{CHECK}return", "return", "has None for paused-reader"),
         ("storage.py", f"{CHECK}for key, entry", "for key, entry", "for paused-writer"),
     ],

@@ -69,6 +69,7 @@ def test_the_python_of_a_page(page: str) -> None:
         "howto/log.md",
         "howto/move-data.md",
         "howto/router.md",
+        "howto/share-files.md",
         "howto/switch.md",
         "reference/compiled.md",
     ],

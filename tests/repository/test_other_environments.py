@@ -2,9 +2,13 @@
 
 import os
 import subprocess
+import sysconfig
+import tempfile
+import venv
 from pathlib import Path
 
 import pytest
+from repository.test_docs import PROGRAM
 from support.needs import needs_micromamba, needs_root
 
 from ringleader import kernels
@@ -57,3 +61,19 @@ def test_other_platforms():
 @pytest.mark.needs("java")
 def test_engines():
     check(".ci/engines")
+
+
+def test_the_guide_to_sharing_files_runs_with_pytorch():
+    """PyTorch takes gigabytes, so it gets a venv that sees our packages and is deleted again."""
+    ((source, name, shown),) = PROGRAM.findall(
+        (ROOT / "docs/howto/share-files.md").read_text("utf-8")
+    )
+    with tempfile.TemporaryDirectory() as folder:
+        venv.create(folder, symlinks=True)
+        python = f"{folder}/bin/python"
+        ours = f"import site; site.addsitedir({sysconfig.get_path('purelib')!r})"
+        (next(Path(folder).glob("lib/*/site-packages")) / "base.pth").write_text(ours, "utf-8")
+        check(python, "-m", "pip", "install", "--quiet", "--no-compile", "--group", "pytorch")
+        Path(folder, name).write_text(source, "utf-8")
+        done = subprocess.run([python, name], cwd=folder, capture_output=True, encoding="utf-8")
+    assert done.stdout == shown, done.stderr
