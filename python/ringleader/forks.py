@@ -97,7 +97,8 @@ def _in_child() -> None:
 call_around_fork(_before_fork, _in_parent, _in_child)
 
 if TYPE_CHECKING:
-    from functools import cached_property
+    # For pyright, only a property fits a property of a protocol.
+    from builtins import property as cached_property
 else:
 
     class cached_property:

@@ -48,7 +48,8 @@ __all__ = ["HashRing"]
 VNODES = 160
 KETAMA_VNODES = 40
 DIGEST_WORDS = 4
-_NO_NODES: list[Any] = []
+#: With the type of a list, pyright would take the type of the names from this default.
+_NO_NODES: str = []  # type: ignore[assignment]
 _WEIGHT_ONE: Settings = {"weight": 1}
 
 
