@@ -37,6 +37,7 @@ def locators() -> dict[str, placement.Locator]:
     points = {2**26 * at: name for at, name in enumerate(NAMES)}
     makers = {
         "Partitions": lambda names: placement.Partitions(10, 3, names),
+        "KetamaRing": lambda names: placement.KetamaRing(names, flavor="libketama"),
         "CustomRing": lambda _: placement.CustomRing(
             points, hash=placement.Digest("md5", 4, "big"), search=">"
         ),

@@ -27,7 +27,7 @@ NODES = scaled(1_000, 20)
 
 @cache
 def ketama() -> KetamaRing:
-    return KetamaRing(names(NODES))
+    return KetamaRing(names(NODES), flavor="libketama")
 
 
 @cache
@@ -198,9 +198,10 @@ def test_tokens_scalar(compare: Compare) -> None:
 def test_build(compare: Compare, make: Any) -> None:
     servers = names(NODES)
     keys = texts(100)
+    settings = {"flavor": "libketama"} if make is KetamaRing else {}
 
     def answers() -> Any:
-        return make(servers).lookup(keys)
+        return make(servers, **settings).lookup(keys)
 
-    run = Contestant("ringleader", lambda: make(servers), 1, "ours", answers=answers)
+    run = Contestant("ringleader", lambda: make(servers, **settings), 1, "ours", answers=answers)
     compare(Case(f"{make.__name__} of {NODES:,} nodes, built", "ring", [run]))

@@ -23,7 +23,7 @@ LOOP = "a loop over `ring[key]`"
 
 LOCATORS: dict[str, Callable[[], Any]] = {
     "ring": lambda: HashRing(names(NODES)),
-    "ketama": lambda: KetamaRing(names(NODES)),
+    "ketama": lambda: KetamaRing(names(NODES), flavor="libketama"),
     "maglev": lambda: Maglev(names(NODES)),
     "jump": lambda: JumpHash(NODES),
 }

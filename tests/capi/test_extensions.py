@@ -117,7 +117,7 @@ def test_acquire_refuses_what_has_no_snapshot(user: Any) -> None:
 
 def test_c_gets_no_answer_that_python_would_refuse(user: Any) -> None:
     with pytest.raises(errors.SettingError, match="int_keys"):
-        user.acquire(placement.KetamaRing(["a"]))
+        user.acquire(placement.KetamaRing(["a"], flavor="libketama"))
     ring = HashRing([Node("a", dc="eu"), Node("b", dc="us")])
     for locator, count in (ring, 0), (ring.snapshot(spread="node"), 2):
         snapshot = user.acquire(locator)

@@ -61,7 +61,7 @@ def check_lookups(program: Path, folder: Path) -> None:
     rings = [
         HashRing(names, vnodes=10),
         HashRing({"a": 1, "b": 0, "c": 1}, vnodes=10, hash="siphash13", seed=2**100 + 1),
-        KetamaRing(names[:5], int_keys="text"),
+        KetamaRing(names[:5], flavor="libketama", int_keys="text"),
     ]
     for ring in rings:
         save_mapped(ring, folder / "ring")

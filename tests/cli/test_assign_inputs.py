@@ -310,9 +310,9 @@ def test_a_number_in_a_folder_name_gets_a_note(run: Run) -> None:
 def test_numbers_on_the_ring_of_another_system(run: Run) -> None:
     Path("k.parquet").write_bytes(parquet([7]))
     Path("k.csv").write_text("id\n7\n", encoding="utf-8")
-    Path("r").write_bytes(KetamaRing(RING.names).to_bytes())
+    Path("r").write_bytes(KetamaRing(RING.names, flavor="libketama").to_bytes())
     assert "--key-type text agrees" in run("assign", "--ring", "r", "k.parquet").stderr
-    ring = KetamaRing(RING.names, int_keys="text")
+    ring = KetamaRing(RING.names, flavor="libketama", int_keys="text")
     Path("r").write_bytes(ring.to_bytes())
     result = run("assign", "--ring", "r", "k.parquet", "k.csv", "--column=id", "-o", "-")
     assert result.stdout.split()[1:] == [f"7,{ring['7']}"] * 2

@@ -59,7 +59,8 @@ def locators() -> dict[str, Any]:
     made = [
         *(kind(NAMES) for kind in (placement.AnchorHash, placement.MementoHash, placement.Maglev)),
         *(kind(NAMES) for kind in (placement.JumpHash, placement.MultiProbe, placement.Rendezvous)),
-        *(kind(NAMES, int_keys="text") for kind in (placement.KetamaRing, placement.RedisSlots)),
+        placement.KetamaRing(NAMES, flavor="libketama", int_keys="text"),
+        placement.RedisSlots(NAMES, int_keys="text"),
         *(kind(NAMES, int_keys="bytes") for kind in (placement.NginxRing, placement.EnvoyRing)),
         HashRing(NAMES, hash="siphash13", seed=2**100),
         placement.TokenRing(NAMES),

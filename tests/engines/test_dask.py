@@ -184,7 +184,7 @@ def test_bad_input_is_refused_at_the_call(function: Any) -> None:
         with pytest.raises(error, match=message):
             function(*arguments)
     with pytest.raises(errors.KeyTypeError, match="int_keys"):
-        function(df, "id", placement.KetamaRing(cases.NAMES))
+        function(df, "id", placement.KetamaRing(cases.NAMES, flavor="libketama"))
 
 
 def test_no_column_is_overwritten() -> None:

@@ -56,7 +56,7 @@ LOCATORS: dict[str, Callable[[], Any]] = {
     "ring": changed_ring,
     "ring of 300": lambda: HashRing(map(str, range(300)), vnodes=4),
     "empty ring": HashRing,
-    "ketama text": lambda: KetamaRing(NAMES, int_keys="text"),
+    "ketama text": lambda: KetamaRing(NAMES, flavor="libketama", int_keys="text"),
     "slots bytes": lambda: RedisSlots(NAMES, int_keys="bytes"),
     "maglev": lambda: Maglev(NAMES, table_size=101),
     "drained": lambda: Rendezvous({"a": 0}),
@@ -180,7 +180,7 @@ def test_a_snapshot_of_a_column_of_several_runs() -> None:
 def test_snapshots_and_mapped_rings_do_not_take_the_general_path(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    save_mapped(KetamaRing(NAMES, int_keys="text"), tmp_path / "ring")
+    save_mapped(KetamaRing(NAMES, flavor="libketama", int_keys="text"), tmp_path / "ring")
     for general in ("keys.compute", "placement.owners.named", "placement.owners.grouped"):
         monkeypatch.delattr(f"ringleader.{general}")
     for snapshot in (changed_ring().snapshot(), open_mapped(tmp_path / "ring")):
@@ -194,7 +194,11 @@ def test_snapshots_and_mapped_rings_do_not_take_the_general_path(
 def test_plain_containers_do_not_take_the_general_path(monkeypatch: pytest.MonkeyPatch) -> None:
     for general in ("columns", "owners"):
         monkeypatch.delattr(base_locator, general)
-    for locator in (changed_ring(), JumpHash(5), KetamaRing(NAMES, int_keys="text")):
+    for locator in (
+        changed_ring(),
+        JumpHash(5),
+        KetamaRing(NAMES, flavor="libketama", int_keys="text"),
+    ):
         for collect in (list, tuple, np.array, *COLLECTIONS):
             for name, options in CALLS:
                 assert len(getattr(locator, name)(collect(["a", 1]), **options)) > 0
@@ -268,7 +272,7 @@ def test_the_methods_look_like_methods_in_python() -> None:
 
 def test_the_warning_about_int_keys_names_the_caller() -> None:
     for name, options in CALLS:
-        call = getattr(KetamaRing(NAMES), name)
+        call = getattr(KetamaRing(NAMES, flavor="libketama"), name)
         call(["a"], **options)
         for keys in (["a", 1], [2]):
             with pytest.raises(errors.KeyTypeError, match="int_keys"):

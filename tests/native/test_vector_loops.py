@@ -78,7 +78,7 @@ def test_cells_of_16_bytes_are_their_items(simd, kind, sizes):
     ring = HashRing(names, seed=2**40 + 3)
     others = (
         Maglev(names, table_size=101),
-        KetamaRing(names),
+        KetamaRing(names, flavor="libketama"),
         Rendezvous(names, flavor="pymemcache", other_keys="bytes"),
     )
     for on in (ring, ring.snapshot(), *others, others[-1].snapshot()):

@@ -7,6 +7,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
 from fractions import Fraction
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -264,7 +265,9 @@ def test_columns_over_any_locator() -> None:
     assert np.bincount(one, minlength=3).tolist() == np.bincount(two, minlength=3).tolist()
 
 
-@pytest.mark.parametrize("kind", [KetamaRing, NginxRing, TokenRing, RedisSlots, JumpHash])
+@pytest.mark.parametrize(
+    "kind", [partial(KetamaRing, flavor="libketama"), NginxRing, TokenRing, RedisSlots, JumpHash]
+)
 def test_other_locators_of_ours(kind: Any) -> None:
     """Rings of other hashes take the fast way, the rest the protocol's."""
     names = [f"10.0.0.{i}:11211" for i in range(5)]

@@ -112,7 +112,7 @@ def test_a_node_without_a_slot_keeps_no_key_waiting() -> None:
 
 
 def test_int_keys_of_another_system() -> None:
-    ring = placement.KetamaRing(NAMES, int_keys="text")
+    ring = placement.KetamaRing(NAMES, flavor="libketama", int_keys="text")
     loads = BoundedLoads(ring, margin=100)
     for key in range(20):
         assert loads.acquire(key, exclude=[ring[key]]) == ring.get_nodes(str(key), 2)[1]

@@ -65,12 +65,18 @@ def test_the_answers_are_those_without_the_nodes(kind: Kind, form: Any) -> None:
     assert answers(locator) == before
 
 
+class Ketama(placement.KetamaRing):
+    def __init__(self, nodes: Any) -> None:
+        super().__init__(nodes, flavor="libketama")
+
+
 @forms
 @pytest.mark.parametrize(
     "name", ["HashRing", "KetamaRing", "EnvoyRing", "Maglev", "Rendezvous", "MultiProbe"]
 )
 def test_with_weights_and_after_changes(name: str, form: Any) -> None:
-    locator = getattr(placement, name)([node.with_weight(at % 4) for at, node in enumerate(NODES)])
+    make = Ketama if name == "KetamaRing" else getattr(placement, name)
+    locator = make([node.with_weight(at % 4) for at, node in enumerate(NODES)])
     if name in ("KetamaRing", "EnvoyRing"):
         locator.int_keys = "bytes"
     down = form([*DOWN, "late:1"])
@@ -227,7 +233,7 @@ def test_while_another_thread_changes_the_nodes(make: Any) -> None:
 
 
 @forms
-@pytest.mark.parametrize("base", [HashRing, placement.Maglev, placement.KetamaRing])
+@pytest.mark.parametrize("base", [HashRing, placement.Maglev, Ketama])
 @pytest.mark.parametrize("copy", [lambda self: self, lambda self: type(self)(self.nodes)])
 def test_a_subclass_may_have_its_own_copy(base: Any, copy: Any, form: Any) -> None:
     locator = type("Own", (base,), {"copy": copy, "_drain": lambda self, name: 1 / 0})(NAMES)

@@ -22,9 +22,10 @@ import make_ketama  # noqa: E402
 NAMES = list("abcde")
 INTS = [0, -1, 2**63 - 1, -(2**63), *range(5, 40)]
 TEXTS = [str(key) for key in INTS]
+KETAMA = partial(KetamaRing, flavor="libketama")
 PYMEMCACHE = partial(placement.Rendezvous, flavor="pymemcache")
 formats = pytest.mark.parametrize(
-    "make", [KetamaRing, placement.NginxRing, placement.EnvoyRing, RedisSlots, PYMEMCACHE]
+    "make", [KETAMA, placement.NginxRing, placement.EnvoyRing, RedisSlots, PYMEMCACHE]
 )
 WAYS = [
     lambda ring, keys: [ring[key] for key in keys],

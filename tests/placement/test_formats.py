@@ -7,6 +7,7 @@ import sys
 import zlib
 from collections.abc import Callable
 from fractions import Fraction
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +29,8 @@ sys.path.insert(0, str(VECTORS))
 import make_formats  # noqa: E402
 
 RECORDED = json.loads((VECTORS / "formats.json").read_text("utf-8"))
-LISTED: list[Callable[..., Any]] = [KetamaRing, NginxRing, EnvoyRing]
+KETAMA = partial(KetamaRing, flavor="libketama")
+LISTED: list[Callable[..., Any]] = [KETAMA, NginxRing, EnvoyRing]
 
 
 def random_keys(count: int, seed: int = 0) -> list[bytes]:
@@ -60,8 +62,13 @@ def check_recorded(locator: Any, vector: dict[str, Any], count: int) -> None:
 # --- ketama -------------------------------------------------------------------------------------
 
 
+def test_ketama_needs_its_flavor() -> None:
+    with pytest.raises(errors.SettingError, match="libketama"):
+        KetamaRing(["a"])
+
+
 def test_ketama_hashes_as_published() -> None:
-    ring = KetamaRing(["a"])
+    ring = KetamaRing(["a"], flavor="libketama")
     assert hashing.md5("test")[:4] == (3446378249).to_bytes(4, "little")
     digest = hashing.md5("a-0")
     points = [int.from_bytes(digest[at : at + 4], "little") << 32 for at in (0, 4, 8, 12)]
@@ -80,7 +87,7 @@ def test_ketama_is_what_uhashring_says(weights: list[int], sized: Callable[[int]
         nodes={name: {"weight": weight} for name, weight in servers.items()}, hash_fn="ketama"
     )
     keys = [key.decode(errors="replace") for key in random_keys(sized(100_000))]
-    ring = KetamaRing(servers)
+    ring = KetamaRing(servers, flavor="libketama")
     names = ring.names
     assert [names[at] for at in ring.lookup(keys)] == [peer.get_node(key) for key in keys]
 
@@ -90,7 +97,10 @@ def test_uhashring_differs_where_libketama_rounds_down_and_for_bytes() -> None:
     keys = [f"user:{number}" for number in range(5000)]
     for count, points, low, high in ((61, 156, 0.02, 0.03), (60, 160, 0, 0)):
         servers = [f"10.0.1.{at}:11211" for at in range(count)]
-        ring, peer = KetamaRing(servers), uhashring.HashRing(servers, hash_fn="ketama")
+        ring, peer = (
+            KetamaRing(servers, flavor="libketama"),
+            uhashring.HashRing(servers, hash_fn="ketama"),
+        )
         assert (ring.point_count, peer.size) == (count * points, count * 160)
         assert low <= sum(ring[key] != peer.get_node(key) for key in keys) / len(keys) <= high
     binary = [key.encode() for key in keys[:300]]
@@ -113,12 +123,12 @@ def libketama_digests(weight: int, total: int, servers: int) -> int:
 def test_libketama_rounds_in_single_precision(weights: list[int]) -> None:
     nodes = [Node(f"n{at}", weight) for at, weight in enumerate(weights)]
     wanted = [4 * libketama_digests(w, sum(weights), len(weights)) for w in weights]
-    assert KetamaRing()._counts(nodes) == wanted
+    assert KetamaRing(flavor="libketama")._counts(nodes) == wanted
 
 
 def test_rounding_takes_points_of_equal_servers() -> None:
     assert [n for n in range(1, 130) if libketama_digests(1, n, n) != 40] == [61, 122]
-    ring = KetamaRing([f"n{at}" for at in range(61)])
+    ring = KetamaRing([f"n{at}" for at in range(61)], flavor="libketama")
     assert ring.point_count == 61 * 39 * 4
 
 
@@ -158,7 +168,7 @@ def test_two_names_of_one_server() -> None:
     with pytest.raises(errors.DuplicateNode):
         ring.add_node("a:11211")
     assert ring == KetamaRing(["a"], flavor="libmemcached")
-    assert len(KetamaRing(["a", "a:11211"])) == 2
+    assert len(KetamaRing(["a", "a:11211"], flavor="libketama")) == 2
 
 
 @pytest.mark.parametrize("flavor", ["spy", "", None, 5])
@@ -170,7 +180,7 @@ def test_unknown_flavors(flavor: Any) -> None:
 def test_a_weight_moves_unrelated_keys() -> None:
     """What the docstring warns of."""
     servers = {f"10.0.1.{at}:11211": 100 for at in range(10)}
-    before = KetamaRing(servers)
+    before = KetamaRing(servers, flavor="libketama")
     after = before.copy()
     after.set_weight("10.0.1.0:11211", 150)
     keys = [f"key:{number}" for number in range(50_000 if not kernels.PURE else 1000)]
@@ -386,7 +396,7 @@ def test_weights_are_whole(make: Callable[..., Any], weight: float) -> None:
     assert ring.to_bytes() == before
 
 
-@pytest.mark.parametrize("make", [KetamaRing, EnvoyRing])
+@pytest.mark.parametrize("make", [KETAMA, EnvoyRing])
 def test_sums_of_weights_stay_in_32_bits(make: Callable[..., Any]) -> None:
     make({"a": 2**31, "b": 2**31 - 1})
     with pytest.raises(errors.WeightError, match="32 bits"):
@@ -408,8 +418,8 @@ def test_equal_points_belong_to_the_first_listed(
 ) -> None:
     """By tokens of a test's own: real ones hardly ever meet."""
     same = [np.array([5, 9], np.uint64), np.array([9, 2], np.uint64)]
-    monkeypatch.setattr(make, "_counts", lambda self, live: [2, 2])
-    monkeypatch.setattr(make, "_points", lambda self, live, counts: same)
+    monkeypatch.setattr(type(make()), "_counts", lambda self, live: [2, 2])
+    monkeypatch.setattr(type(make()), "_points", lambda self, live, counts: same)
     for servers, owners in ((["a", "b"], [1, 0, 0]), (["b", "a"], [0, 1, 1])):
         ring = make(servers)
         assert ring.tokens.tolist() == [2, 5, 9]

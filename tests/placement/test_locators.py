@@ -47,7 +47,7 @@ foreign = partial(partial, int_keys="bytes")
 KINDS = [
     Kind("HashRing", HashRing),
     Kind("HashRing balanced", partial(HashRing, placement="balanced")),
-    Kind("KetamaRing", foreign(placement.KetamaRing)),
+    Kind("KetamaRing", foreign(placement.KetamaRing, flavor="libketama")),
     Kind("KetamaRing libmemcached", foreign(placement.KetamaRing, flavor="libmemcached")),
     Kind("NginxRing", foreign(placement.NginxRing)),
     Kind("EnvoyRing", foreign(placement.EnvoyRing)),

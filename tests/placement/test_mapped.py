@@ -32,7 +32,7 @@ RINGS: dict[str, Callable[[], Any]] = {
     "murmur3": lambda: HashRing(NAMES, vnodes=20, hash="murmur3", seed=2**32 - 1),
     "siphash13": lambda: HashRing(NAMES, vnodes=20, hash="siphash13", seed=2**128 - 1),
     "balanced": lambda: HashRing(NAMES, vnodes=8, placement="balanced"),
-    "ketama": lambda: KetamaRing(NAMES, int_keys="text"),
+    "ketama": lambda: KetamaRing(NAMES, flavor="libketama", int_keys="text"),
     "jenkins": lambda: KetamaRing(NAMES, flavor="libmemcached-plain", int_keys="bytes"),
     "twemproxy": lambda: KetamaRing(NAMES, flavor="twemproxy", hash_tag="{}", int_keys="text"),
     "nginx": lambda: NginxRing(NAMES, int_keys="text"),

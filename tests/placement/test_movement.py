@@ -383,7 +383,7 @@ def test_policies_that_cannot_be() -> None:
 @pytest.mark.parametrize(
     ("old", "new"),
     [
-        (KetamaRing(list("abc")), KetamaRing(list("abcd"))),
+        (KetamaRing(list("abc"), flavor="libketama"), KetamaRing(list("abcd"), flavor="libketama")),
         (NginxRing(list("abc")), NginxRing(list("bcd"))),
         (EnvoyRing(list("abc")), EnvoyRing(list("abcd"))),
         (EnvoyRing(list("abc")), HashRing(list("abc"), hash="xxh64")),

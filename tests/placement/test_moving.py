@@ -21,7 +21,7 @@ pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
 KINDS = {
     "HashRing": partial(HashRing, vnodes=8),
     "HashRing balanced": partial(HashRing, vnodes=8, placement="balanced"),
-    "KetamaRing": placement.KetamaRing,
+    "KetamaRing": partial(placement.KetamaRing, flavor="libketama"),
     "KetamaRing libmemcached": partial(placement.KetamaRing, flavor="libmemcached"),
     "NginxRing": placement.NginxRing,
     "EnvoyRing": placement.EnvoyRing,

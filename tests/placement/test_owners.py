@@ -327,7 +327,7 @@ def test_a_long_dictionary_answers_as_its_keys(values: list[Any]) -> None:
     indices = pa.array([0, 1, 3, 3, 1] * 200, pa.int16())
     one, other = (pa.DictionaryArray.from_arrays(indices, it) for it in (values, values[::-1]))
     with_null = pa.DictionaryArray.from_arrays(pa.array([0, None] * 400, pa.int8()), values)
-    ketama = KetamaRing(["a:1", "b:1", "c:1"], int_keys="text")
+    ketama = KetamaRing(["a:1", "b:1", "c:1"], flavor="libketama", int_keys="text")
     for column in (one, one[3:], pa.chunked_array([one, one[7:], other, one]), with_null):
         keys = column.to_pylist()
         for on in (ring, ring.snapshot(), ketama):

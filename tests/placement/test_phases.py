@@ -107,7 +107,9 @@ def test_columns_answer_as_single_keys(phases: Any) -> None:
 
 
 @pytest.mark.parametrize("int_keys", ["text", "bytes"])
-@pytest.mark.parametrize("kind", [placement.KetamaRing, placement.RedisSlots])
+@pytest.mark.parametrize(
+    "kind", [partial(placement.KetamaRing, flavor="libketama"), placement.RedisSlots]
+)
 def test_int_keys_are_hashed_as_the_locator_does(kind: Any, int_keys: str) -> None:
     old, new = kind(["a:1", "b:1"], int_keys=int_keys), kind(["c:1", "b:1"], int_keys=int_keys)
     keys, phase = np.arange(200), plan_phases(old, new, max_concurrent_per_node=4)[2]

@@ -99,6 +99,11 @@ NODES = [Node("a:1", dc="eu"), Node("b:1"), Node("c:1")]
 TABLES = "[[node]]\nname = 'a:1'\ndc = 'eu'\n[[node]]\nname = 'b:1'\n[[node]]\nname = 'c:1'\n"
 
 
+def test_a_file_of_ketama_without_a_flavor_follows_libketama(path: Path) -> None:
+    path.write_text(f"[ring]\nalgorithm = 'ketama'\n{TABLES}", encoding="utf-8")
+    assert load_locator(path) == placement.KetamaRing(NODES, flavor="libketama")
+
+
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 def test_every_algorithm_has_a_file(path: Path, algorithm: str) -> None:
     _, name, _ = ALGORITHMS[algorithm]

@@ -87,9 +87,9 @@ def test_slots_move_only_from_the_node_that_is_replaced() -> None:
 
 
 def test_the_order_of_a_list_and_given_tokens_stay() -> None:
-    ketama = placement.KetamaRing(NAMES)
+    ketama = placement.KetamaRing(NAMES, flavor="libketama")
     ketama.set_nodes(NAMES[::-1])
-    assert ketama == placement.KetamaRing(NAMES[::-1])
+    assert ketama == placement.KetamaRing(NAMES[::-1], flavor="libketama")
     ring = placement.TokenRing(tokens={"a": [1], "b": [2]})
     ring.set_nodes(["b", "c"])
     assert ring == placement.TokenRing(["b", "c"], tokens={"b": [2]})

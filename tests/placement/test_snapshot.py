@@ -153,7 +153,7 @@ def test_two_billion_numbered_buckets_take_no_memory() -> None:
     "look_up", [lambda of: of[5], lambda of: of.lookup([5]), lambda of: of.lookup(iter([5]))]
 )
 def test_an_int_key_is_refused_as_in_its_locator(look_up: Any) -> None:
-    snapshot = placement.KetamaRing(NAMES[:3]).snapshot()
+    snapshot = placement.KetamaRing(NAMES[:3], flavor="libketama").snapshot()
     snapshot["text is accepted"]
     with pytest.raises(errors.KeyTypeError, match="int_keys"):
         look_up(snapshot)

@@ -106,7 +106,7 @@ def test_snapshots_and_mapped_files(tmp_path):
     for it in ring.snapshot(spread="node"), open_mapped(path):
         assert it.get_nodes("k", 3) == ring.get_nodes("k", Replicas(3, "node"))
     with pytest.raises(errors.SettingError, match="int_keys"):
-        save_mapped(KetamaRing(NAMES), path)
+        save_mapped(KetamaRing(NAMES, flavor="libketama"), path)
 
 
 def test_a_plan_that_was_pickled_without_a_spread_gives_its_answers():

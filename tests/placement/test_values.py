@@ -3,6 +3,7 @@
 import json
 from dataclasses import asdict
 from decimal import Decimal
+from functools import partial
 from typing import Any
 
 import pytest
@@ -52,7 +53,9 @@ def test_release_knows_the_present_nodes() -> None:
         loads.release("b")
 
 
-@pytest.mark.parametrize("make", [placement.KetamaRing, placement.RedisSlots])
+@pytest.mark.parametrize(
+    "make", [partial(placement.KetamaRing, flavor="libketama"), placement.RedisSlots]
+)
 @pytest.mark.parametrize("n", [2, Replicas(2), Replicas({"": 2})])
 def test_a_node_without_points(make: Any, n: Any) -> None:
     with pytest.raises(ValueError, match="1 more with a positive weight got no point"):

@@ -117,7 +117,7 @@ assert_type(ring.group_keys(["a"], rows=True), dict[str, NDArray[np.intp]])
 assert_type(ring.group_keys(numbers), dict[str, Numbers])
 assert_type(ring.group_keys(numbers, rows=True), dict[str, NDArray[np.intp]])
 assert_type(locator.group_keys(["a"]), dict[str, list[str]])
-assert_type(ring.snapshot().group_keys(("a",)), dict[str, list[str]])
+assert_type(ring.snapshot().group_keys(tuple("ab")), dict[str, list[str]])
 assert_type(ring.lookup_names(["a"]), NDArray[np.object_])
 assert_type(ring.lookup_names(numbers, exclude=["a"]), NDArray[np.object_])
 assert_type(locator.lookup_names(range(3), to="numpy"), NDArray[np.object_])
@@ -389,7 +389,15 @@ def every_locator_has(path: str, live: LiveRing) -> list[Locator]:
     assert_type(BoundedLoads(loaded, margin=2).acquire("key", exclude={"a"}), str)
     loaded.copy().set_nodes(["a", Node("b")])
     return [
-        *(live, HashRing(), KetamaRing(), NginxRing(), EnvoyRing(), TokenRing(), RedisSlots()),
+        *(
+            live,
+            HashRing(),
+            KetamaRing(flavor="libketama"),
+            NginxRing(),
+            EnvoyRing(),
+            TokenRing(),
+            RedisSlots(),
+        ),
         *(placement.JumpHash(), placement.Maglev(), placement.MultiProbe(), placement.Rendezvous()),
         *(placement.AnchorHash(), placement.MementoHash(), placement.Partitions(4)),
     ]

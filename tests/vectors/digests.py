@@ -38,12 +38,13 @@ def makers() -> Iterator[tuple[str, Callable[[Any], Any]]]:
         if kind is placement.CustomRing:
             for hash, size in ("md5", 4), ("crc32", 4), ("sha256", 8):
                 yield f"{name} {hash}", partial(custom_ring, hash, size)
+        elif kind is placement.KetamaRing:
+            for flavor in ketama.FLAVORS:
+                yield f"{name} {flavor}", partial(kind, flavor=flavor)
         elif name != "Locator" and hasattr(kind, "lookup_replicas") and hasattr(kind, "from_bytes"):
             yield name, partial(kind, 10, 3) if kind is placement.Partitions else kind
     for name in hashing.HASHES:
         yield f"HashRing {name}", partial(placement.HashRing, hash=name, seed=7)
-    for flavor in ketama.FLAVORS:
-        yield f"KetamaRing {flavor}", partial(placement.KetamaRing, flavor=flavor)
     yield "HashRing balanced", partial(placement.HashRing, placement="balanced")
     yield "EnvoyRing murmur", partial(placement.EnvoyRing, hash_function="murmur_hash_2")
     yield "Rendezvous skeleton", partial(placement.Rendezvous, skeleton=True)

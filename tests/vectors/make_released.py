@@ -30,8 +30,9 @@ def made() -> dict[str, Any]:
     ]
     things: dict[str, Any] = {"Node": nodes[1], "Replicas": Replicas(2)}
     for name in LOCATORS.split():
+        settings = {"flavor": "libketama"} if name == "KetamaRing" else {}
         try:
-            things[name] = getattr(placement, name)(nodes)
+            things[name] = getattr(placement, name)(nodes, **settings)
         except ValueError:  # this one knows no weights
             things[name] = getattr(placement, name)(["a", "b", "c"])
     things["Partitions"] = partitions = placement.Partitions(6, replicas=2)
