@@ -14,7 +14,7 @@ from cluster.cell_servers import cell_of, ready, secure
 from cluster.processes import inside, wait_until
 from support.ports import free_ports
 
-from ringleader import live
+from ringleader import kernels, live
 from ringleader.replicated import replicate
 
 pytestmark = pytest.mark.soak
@@ -124,6 +124,40 @@ def test_each_worker_takes_locks_and_follows_the_ring(cell, tmp_path, name):
         with live.announce(hosts, path, "new", tls=tls):
             old.close()
             wait_until(both_follow, "both workers have the new ring", step=0.01)
+
+
+#: Its thread has the GIL nearly all the time, as ours have while a ring changes.
+BUSY = """
+import os, threading
+from ringleader import live, locks
+
+connected = {connect}
+
+def spin():
+    while True:
+        pass
+
+threading.Thread(target=spin, daemon=True).start()
+
+def application(environment, start):
+    start("200 OK", [])
+    return [b"%d" % os.getpid()]
+"""
+
+
+@pytest.mark.skipif(kernels.PURE, reason="Plain Python cannot guard uWSGI's forks.")
+@pytest.mark.ci("locks")
+@pytest.mark.parametrize(
+    "connect", ["locks.connect(", "live.from_cell(path='/busy', hosts="], ids=["locks", "ring"]
+)
+def test_uwsgi_replaces_workers_while_a_thread_has_the_gil(tmp_path, connect):
+    with cell_of(tmp_path / "cell", 1) as hosts:
+        program = BUSY.format(connect=f"{connect}{ready(hosts)!r})")
+        (tmp_path / "shop.py").write_text(program, "utf-8")
+        with serving([*UWSGI, "--master", "--forkbomb-delay=0"], tmp_path) as ask:
+            for _ in range(4):
+                (pid,) = wait_until(ask, "a worker answers", 30)
+                os.kill(int(pid), signal.SIGKILL)
 
 
 @pytest.mark.ci

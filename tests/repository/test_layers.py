@@ -244,6 +244,8 @@ def test_python_imports_go_one_way(path: Path) -> None:
     layer = longest_prefix(own, MAY_IMPORT)
     assert layer, f"{own} is in no layer: name it in MAY_IMPORT"
     allowed = MAY_IMPORT[layer] | {layer, "_internal", "errors", "limits"}
+    if own == "ringleader._internal.process":  # only in uWSGI's master, whoever starts a thread
+        allowed |= {"kernels"}
     outside = OUTSIDE.get(longest_prefix(own, OUTSIDE), {"numpy"})
     for module in sorted(imports(path)):
         top = module.partition(".")[0]
@@ -414,7 +416,8 @@ def test_only_the_timers_and_the_cores_setters_assign_deadlines_and_slack() -> N
 @pytest.mark.parametrize(
     ("pattern", "expected"),
     [
-        (r"register_at_fork|register_after_fork|post_fork_hook|pthread_atfork", "after_fork.py"),
+        (r"register_at_fork|register_after_fork|post_fork_hook", "after_fork.py"),
+        (r"pthread_atfork", "sigterm.pyx"),  # which only runs Python's hooks
         (r"(?<!socket)\.create_server\(|start_server\(|\bListener\(", "host.py"),
     ],
 )

@@ -12,3 +12,7 @@ def take(read_fd: int, write_fd: int, delay_s: float, /) -> bool:
 
 def release() -> None:
     """Do nothing, because the signal is never taken."""
+
+
+def guard_forks() -> None:
+    """Do nothing, because plain Python cannot hold the GIL across a fork that C code makes."""
