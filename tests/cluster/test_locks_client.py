@@ -130,7 +130,7 @@ def test_the_python_of_the_manual(hosts: str, capsys: pytest.CaptureFixture[str]
     source = "".join(block.partition("```")[0] for block in page.split("```python")[1:])
     theirs = "127.0.0.1:7300,127.0.0.1:7301,127.0.0.1:7302"
     assert source.count(theirs) == source.count("127.0.0.1:7300") == 1
-    exec(source.replace(theirs, hosts), names := {})
+    exec(source.replace(theirs, hosts), names := {"__name__": "__main__"})
     names["scheduler"].shutdown()
     said = [it for it in capsys.readouterr().out.splitlines() if not it.startswith("the report")]
     assert [line for line in said if line.startswith("leading")] == [

@@ -616,7 +616,7 @@ def test_the_guide(hosts, capsys):
     page = (ROOT / "docs/howto/owners.md").read_text("utf-8")
     walk = page.partition("## Keep the state in PostgreSQL")[0]  # test_owners_web.py has the rest
     source = "".join(block.partition("```")[0] for block in walk.split("```python")[1:])
-    names = {}
+    names = {"__name__": "__main__"}
     exec(source.replace("127.0.0.1:7300,127.0.0.1:7301,127.0.0.1:7302", hosts), names)
     names["db"].close()
     assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*\)  # (.*)", source)

@@ -1,4 +1,4 @@
-"""The files of docs/howto/owners.md, on a real PostgreSQL, uvicorn and gunicorn."""
+"""The files of docs/howto/owners.md, on a real PostgreSQL, uvicorn, gunicorn and Celery."""
 
 import os
 import re
@@ -13,13 +13,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from http.client import HTTPConnection
+from string import Template
 
 import pytest
 from click.testing import CliRunner
 from cluster import wan
 from cluster.cell_servers import cell_of, ready
 from cluster.postgres import pgbouncer, postgres
-from cluster.processes import ROOT, inside, wait_until
+from cluster.processes import ROOT, Cluster, inside, wait_until
 from support.needs import give_up
 from support.ports import free_ports
 
@@ -30,7 +31,7 @@ pytestmark = pytest.mark.soak
 
 PAGE = (ROOT / "docs/howto/owners.md").read_text("utf-8")
 BLOCKS = [textwrap.dedent(each) for each in re.findall(r"```\w+\n(.*?)```", PAGE, re.S)]
-FILES = {found[1]: each for each in BLOCKS if (found := re.match(r"# (\w+\.py)", each))}
+FILES = {found[1]: each for each in BLOCKS if (found := re.match(r"# ([\w.]+\.py)", each))}
 KEYS = [f"user-{number}" for number in range(100)]
 CLONE_NEWNET = 0x40000000
 
@@ -84,8 +85,9 @@ class Service(ExitStack):
         (port,) = free_ports(1)
         self.addresses[name] = f"127.0.0.1:{port}"
         line = FILES[file].partition("\n")[0].partition(": ")[2]
-        words = shlex.split(line.replace("0.0.0.0", "127.0.0.1").replace("8000", str(port)))
         variables |= {"WORKER_NAME": name, "WORKER_ADDRESS": self.addresses[name]}
+        line = line.replace("0.0.0.0", "127.0.0.1").replace("8000", str(port))
+        words = shlex.split(Template(line).substitute(variables))
         self.servers[name] = self.enter_context(
             subprocess.Popen(
                 [*inside(), sys.executable, "-m", *words],
@@ -95,6 +97,17 @@ class Service(ExitStack):
             )
         )
         self.callback(self.signal, name, signal.SIGKILL)
+
+    def script(self, name, source):
+        """Run Python beside a server, with the same environment, and return what it prints."""
+        variables = {"WORKER_NAME": name, "WORKER_ADDRESS": self.addresses[name]}
+        return subprocess.check_output(
+            [*inside(), sys.executable, "-c", source],
+            cwd=self.folder,
+            env=self.environment | variables,
+            encoding="utf-8",
+            timeout=60,
+        )
 
     def signal(self, name, number):
         with suppress(ProcessLookupError):
@@ -224,6 +237,49 @@ def test_a_worker_serves_again_after_a_failover(psycopg, tmp_path):
         give_up(reason)
     with ThreadPoolExecutor() as pool:
         pool.submit(fail_over).result()
+
+
+#: Imports a module, and prints how many workers are announced meanwhile.
+IMPORTS = """
+import {}, visits
+from ringleader import locks
+print(len(locks.connect(visits.HOSTS).children("/visits/members")))
+"""
+
+
+@pytest.mark.parametrize("module", ["asgi", "wsgi"])
+def test_a_script_that_imports_the_application_takes_nothing(service, module):
+    service.start("a", f"{module}.py")
+    service.wait_ready("a")
+    assert service.script("a", IMPORTS.format(module)) == "1\n"
+    service.visit_all()
+
+
+@pytest.mark.ci
+def test_celery_counts_each_visit_and_hands_over(service, psycopg, database, tmp_path):
+    def visit_all(total, how="tasks.send(key)"):
+        service.script("a", f"import tasks\nfor key in {KEYS}: {how}")
+        counted = "SELECT count(*) FROM counts WHERE count = %s"
+        wait_until(lambda: db.execute(counted, [total]).fetchone()[0] == len(KEYS), "all count")
+
+    with (
+        Cluster(tmp_path / "broker", {"eu": 1}, {"shards": 1}) as broker,
+        psycopg.connect(database, autocommit=True) as db,
+    ):
+        broker.start()
+        service.environment["BROKER_URL"] = f"redis://127.0.0.1:{broker.nodes['eu-1'].port}"
+        for name in "ab":
+            service.start(name, "tasks.py")
+        wait_until(lambda: service.owners() == {"a", "b"}, "both own keys")
+        assert service.script("a", IMPORTS.format("tasks")) == "2\n"
+        visit_all(1)
+        visit_all(2, f"tasks.visit.apply_async([key], queue={service.addresses['b']!r})")
+        service.servers["b"].terminate()
+        assert service.servers["b"].wait(60) == 0
+        assert service.script("a", IMPORTS.format("tasks")) == "1\n"
+        visit_all(3)
+        service.servers["a"].terminate()
+        assert service.servers["a"].wait(60) == 0
 
 
 FORKS = """

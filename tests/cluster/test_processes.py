@@ -306,6 +306,33 @@ def test_the_children_of_a_pool_take_nothing_from_their_parent(start, method, ru
     assert said == ["(0, 0, False, False)"] * 3 + ["(4, 2, True, True)", "1"]
 
 
+ASKS_IN_A_POOL = """
+import logging
+logging.basicConfig(stream=sys.stdout, format="%(levelname)s")
+owner = live.own(HOSTS, PATH, "a", partitions=4)
+while not owner.ready:
+    time.sleep(0.01)
+
+def task():
+    for _ in range(2):
+        {}
+
+if __name__ == "__main__":
+    task()
+    with multiprocessing.get_context("forkserver").Pool(1) as pool:
+        pool.apply(task)
+"""
+
+
+@pytest.mark.ci("token", "partition")
+@pytest.mark.parametrize("name", ["token", "owned", "ready", "state", "replaced", "partition"])
+def test_an_owner_in_a_pool_warns_once_when_it_is_asked(start, name):
+    question = f"owner.{name}('k')" if name in ("token", "partition") else f"owner.{name}"
+    program = start(ASKS_IN_A_POOL.format(f"repr(owner), {question}"), "threads")
+    assert program.communicate(timeout=60)[0] == "WARNING\n" * (name != "partition")
+    assert program.returncode == 0
+
+
 SPAWNS_A_POOL = """
 from dataclasses import dataclass
 from ringleader.replicated import command, replicate

@@ -251,3 +251,24 @@ def test_the_ring_file_loads(tmp_path: Path) -> None:
     (text,) = re.findall(r"```toml\n(.*?)```", page, re.S)
     (tmp_path / "ring.toml").write_text(text, encoding="utf-8")
     assert list(placement.load_ring(tmp_path / "ring.toml").names) == ["eu-1", "us-1"]
+
+
+def test_no_page_owns_or_announces_at_the_top_of_a_module() -> None:
+    """Any script that imported such a module would replace the worker."""
+    checked = 0
+    for page in [
+        *DOCS.glob("howto/*.md"),
+        *DOCS.glob("start/*.md"),
+        DOCS / "reference/api/live.md",
+    ]:
+        for block in re.findall(r"^```python\n(.*?)^```", page.read_text("utf-8"), re.S | re.M):
+            if not re.search(r"\b(live|aio)\.(own|announce)\(", block) or block.startswith(
+                "async with"
+            ):
+                continue
+            checked += 1
+            for statement in ast.parse(block).body:
+                source = ast.unparse(statement)
+                if not re.match(r"@|def |async def |if __name__", source):
+                    assert not re.search(r"\.(own|announce)\(", source), page.name
+    assert checked

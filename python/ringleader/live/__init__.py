@@ -2,8 +2,11 @@
 
 In the lock service, members announce themselves, and leave when they die:
 
-    member = live.announce(hosts, "/caches", Node("cache-1", weight=2))  # in each server
-    ring = live.from_cell(hosts, "/caches")                              # in each client
+    def main():  # of each server
+        with live.announce(hosts, "/caches", Node("cache-1", weight=2)):
+            serve()
+
+    ring = live.from_cell(hosts, "/caches")  # in each client
 
 In the store, you keep the list in a hash:
 
@@ -12,8 +15,11 @@ In the store, you keep the list in a hash:
 
 Where a key must never have two owners, workers own partitions of the keys under locks:
 
-    owner = live.own(hosts, "/carts", "eu-1", partitions=256)            # in each worker
-    router = live.route(hosts, "/carts")                                 # in each client
+    def main():  # of each worker
+        with live.own(hosts, "/carts", "eu-1", partitions=256) as owner:
+            serve(owner)
+
+    router = live.route(hosts, "/carts")  # in each client
 
 Each member is described by an *entry*. In the lock service, the entry is the data of a child znode.
 In the store, it is the value of a field of the hash. These rules apply to entries:
