@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import shlex
 import signal
 import socket
 import subprocess
@@ -239,11 +240,10 @@ def test_up_runs_shows_and_stops(
         lines.append(line.decode())
         if "To start it again" in lines[-1]:
             break
-    assert lines[-3:] == [
-        "us-1 ended by signal SIGKILL.\n",
-        "Its log is c/logs/us-1.log.\n",
-        "To start it again: ringleader serve --dir c --node us-1\n",
-    ]
+    assert lines[-3:-1] == ["us-1 ended by signal SIGKILL.\n", "Its log is c/logs/us-1.log.\n"]
+    words = shlex.split(lines[-1].removeprefix("To start it again: "))
+    assert os.path.isabs(words[0])
+    assert words[-5:] == ["serve", "--dir", os.path.abspath("c"), "--node", "us-1"]
     assert run("status", "--dir", "c").exit_code == 0
     result = run("status", "--dir", "c", "--check")
     assert result.exit_code == 1

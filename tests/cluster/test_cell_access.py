@@ -3,7 +3,6 @@
 import shlex
 import ssl
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -109,6 +108,5 @@ def test_only_tls_and_only_the_own_authority(cell: CellCluster) -> None:
 def test_the_line_of_up_knows_both(cell: CellCluster) -> None:
     line = lock_command(load_config(cell.config))
     assert "common" not in line
-    command = [sys.executable, "-m", *shlex.split(line)]
-    done = subprocess.run(command, capture_output=True, timeout=60, check=False)
+    done = subprocess.run(shlex.split(line), capture_output=True, timeout=60, check=False)
     assert (done.returncode, done.stdout) == (0, b"working\n"), done.stderr

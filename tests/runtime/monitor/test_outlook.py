@@ -1,6 +1,9 @@
 """What the status and the console say is stopped, safe and to be done."""
 
 import io
+import os
+import re
+import shlex
 from dataclasses import replace
 
 import pytest
@@ -15,7 +18,7 @@ from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir.identity import qualified_name
 from ringleader.runtime.monitor import outlook, verdict
 from ringleader.runtime.monitor.causes import DOWN, LATE
-from ringleader.runtime.monitor.state import NodeState, ReplicaStates
+from ringleader.runtime.monitor.state import DatabaseState, NodeState, ReplicaStates
 
 THREE = {0: "abc", CELL_GROUP: "abc"}
 APART = {0: "abc", 1: "cde", CELL_GROUP: "abe"}
@@ -23,6 +26,7 @@ CONFIG = parse_config(
     {"name": "t", "shards": 1, "replicas": 1, "nodes": [{"name": "a", "host": "a"}]},
     path="my cluster.toml",
 )
+FILE = os.path.abspath(CONFIG.path)
 MEMBERS = replace(CONFIG, name=qualified_name("objects", "t"))
 LOST = NodeState(waiting="it lost its data")
 
@@ -67,22 +71,31 @@ def test_nodes_that_are_down(groups, down, stopped, risk, start):
     assert found["safe"].startswith("no acknowledged write is lost")
     assert ("as long as the data on" in found["safe"]) == bool(stopped)
     for step in found["steps"]:
-        assert step.index("`ringleader serve") < step.index("`ringleader cluster re")
+        assert step.index(" serve --config") < step.index("`ringleader cluster re")
 
 
 @pytest.mark.parametrize(
     ("changes", "command"),
     [
-        ({}, "`ringleader serve --config 'my cluster.toml' --node c`"),
         ({"is_installed": True}, "`systemctl start ringleader@c`"),
         ({"path": "/etc/ringleader/cluster.toml"}, "`systemctl start ringleader@c`"),
-        ({"is_local": True}, "`ringleader serve --dir DIRECTORY`"),
+        ({"is_local": True}, "the node's directory"),
+        ({"is_local": True, "folder": "/data/a"}, " serve --dir /data/c`"),
         ({"is_from_environment": True}, "the container"),
         ({"name": MEMBERS.name}, "the member's program"),
     ],
 )
 def test_the_command_that_starts_a_node_fits_the_deployment(changes, command):
     assert command in assess(THREE, "c", config=replace(CONFIG, **changes))["steps"][0]
+
+
+@pytest.mark.parametrize("down", ["c", "bc"])
+def test_each_absent_node_has_a_command_that_works_in_any_directory(down):
+    commands = re.findall(r"`([^`]* serve [^`]*)`", assess(THREE, down)["steps"][0])
+    for words, name in zip(map(shlex.split, commands), down, strict=True):
+        assert os.path.isabs(words[0])
+        assert os.access(words[0], os.X_OK)
+        assert words[-4:] == ["--config", FILE, "--node", name]
 
 
 @pytest.mark.parametrize(
@@ -109,6 +122,16 @@ def test_nothing_is_claimed_that_the_answers_do_not_prove():
 def test_refused_writes_are_an_outage():
     full = NodeState(memory_full=True, memory_bytes_max=1)
     assert assess(THREE, "", c=full)["stopped"] == "writes that add data are refused"
+
+
+def test_a_full_database_is_named():
+    databases = {7: DatabaseState(2, True, 10, keys=1, bytes=10)}
+    states = {"a": NodeState(replicas=ReplicaStates({}, [7]), databases=databases)}
+    health = finish(verdict.assess({7: "a"}, states, None, {7: 2}))
+    assert (
+        "database 2 "
+        in finish(outlook.assess(health, states, {"a": "degraded"}, CONFIG))["stopped"]
+    )
 
 
 def test_the_status_has_no_figures_of_a_shard_that_does_not_answer():
