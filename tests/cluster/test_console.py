@@ -7,8 +7,11 @@ import http.client
 import json
 import os
 import re
+import shlex
+import shutil
 import socket
 import statistics
+import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -22,10 +25,11 @@ from urllib.request import urlopen
 import pytest
 from cluster.browser import Browser, chromium
 from cluster.cells import CellCluster, Client, rest
-from cluster.processes import ROOT, Cluster, Connection, wait_until
+from cluster.processes import ROOT, Cluster, Connection, inside, wait_until
 from kazoo.security import make_digest_acl
 from support.ports import free_ports
 
+from ringleader.limits import CONSOLE_SAMPLE_PERIOD_S
 from ringleader.node.console.access import GUESSES
 from ringleader.replicated import command, new_secret, query, replicate
 from ringleader.runtime.config.slots import slot_of
@@ -436,9 +440,129 @@ def test_what_a_dead_node_knew_is_shown_as_unknown(browser: Browser, tmp_path: P
         assert lost == [[DASH] * 4] * 2
         browser.sees("the figures of 2 nodes are missing")
         samples = get(cluster, "eu-1", "history")[1]["samples"]
-        assert all(it["rate"] is not None for it in samples)
+        assert all(it["rate"] != 0 for it in samples if it["missing"])
         picture(browser, MORE / "unreachable-shards.png", 12)
         browser.leave()
+
+
+@pytest.fixture
+def plain(browser: Browser, tmp_path: Path) -> Iterator[CellCluster]:
+    """A cluster with one shard and without a password."""
+    settings = {"shards": 1, "locks": {}, "limits": {"memory_bytes_max": MEMORY}}
+    with CellCluster(tmp_path, {"eu": 3}, settings) as cluster:
+        heal(cluster)
+        yield cluster
+        browser.leave()
+
+
+def recorded(cluster: Cluster, name: str, key: str) -> int:
+    """The requests or the errors in a node's chart."""
+    samples = get(cluster, name, "history")[1]["samples"]
+    return round(sum(it[key] or 0 for it in samples) * CONSOLE_SAMPLE_PERIOD_S)
+
+
+@pytest.mark.soak
+def test_the_writes_of_a_dead_leader_and_the_command_that_starts_it(
+    browser: Browser, plain: CellCluster
+) -> None:
+    leader = get(plain, "eu-1", "now")[1]["shards"]["shown"][0]["leader"]
+    other = next(name for name in plain.nodes if name != leader)
+    wait_until(lambda: '"peers":2' in plain.page(other, "/status?history"), "a period", step=0.5)
+    with plain.connect(leader) as connection:
+        for start in range(0, 900, 100):
+            connection.send(*(("SET", f"key:{start + at}", "x") for at in range(100)))
+            assert {connection.reply() for _ in range(100)} == {b"OK"}
+    plain.kill(leader)
+    wait_until(lambda: recorded(plain, other, "rate") == 900, "the writes are drawn", step=1)
+    assert get(plain, other, "history")[1]["samples"][0]["rate"] is None
+    browser.open(plain.nodes[other].http_port)
+    browser.sees(f"--node {leader}", "#problems code")
+    picture(browser, MORE / "dead-leader.png", 12, until='[aria-label="Events"]')
+    pasted = [*inside(), *shlex.split(browser.text("#problems code"))]
+    # The tests' PYTHONPATH keeps the node from warning of this machine's disk.
+    bare = {"PATH": os.defpath, "PYTHONPATH": os.environ["PYTHONPATH"]}
+    with subprocess.Popen(pasted, cwd="/", env=bare) as node:
+        try:
+            browser.sees(WELL, "#verdict.good")
+            browser.sees("the figures of 1 node are missing", ".note.plain")
+            picture(browser, MORE / "healthy-again.png", 22, until='[aria-label="Events"]')
+            assert recorded(plain, other, "rate") == 900  # its replay of the log does not count
+        finally:
+            node.kill()
+
+
+@pytest.mark.soak
+def test_refused_commands_count_with_their_errors(browser: Browser, plain: CellCluster) -> None:
+    wait_until(lambda: "rate" in plain.page("eu-1", "/status?history"), "a period", step=0.5)
+    plain.kill("eu-2", "eu-3")
+    time.sleep((7.5 - time.time()) % CONSOLE_SAMPLE_PERIOD_S)  # they end in the next period
+    with ExitStack() as stack:
+        connections = [stack.enter_context(plain.connect("eu-1")) for _ in range(4)]
+        for connection in connections:
+            connection.send(*[("INCR", "k")] * 10)
+        assert all(isinstance(it.reply(), Exception) for it in connections for _ in range(10))
+    wait_until(lambda: 36 <= recorded(plain, "eu-1", "errors") <= 44, "40 errors", 30, step=1)
+    browser.open(plain.nodes["eu-1"].http_port)
+    for name in "eu-2", "eu-3":
+        browser.sees(f"--node {name}", "#problems")
+    picture(browser, MORE / "refused.png", 5, until='[aria-label="Nodes"]')
+
+
+@pytest.mark.soak
+def test_the_tabs_recover_from_a_pause_of_their_node(browser: Browser, plain: CellCluster) -> None:
+    plain.call("eu-1", "SET", "text", "€" * 1000)
+    browser.open(plain.nodes["eu-1"].http_port, "moves")
+    plain.pause("eu-1")
+    browser.enter("plan-dc", "eu")
+    browser.sees("does not answer", "#plan-summary")
+    time.sleep(3)
+    browser.go("Locks")
+    plain.resume("eu-1")
+    browser.sees("No lock is held")
+    browser.sees(WELL, "#verdict.good")
+    picture(browser, MORE / "after-a-pause-locks.png")
+    browser.go("What moves?")
+    assert not browser.text("#plan-summary")
+    picture(browser, MORE / "after-a-pause-plan.png")
+    browser.go("Where is my key?")
+    plain.pause("eu-1")
+    browser.enter("key-name", "text")
+    browser.sees("does not answer", "#key-result")
+    picture(browser, MORE / "during-a-pause-key.png")
+    time.sleep(3)
+    plain.resume("eu-1")
+    browser.sees("text is a string of 3 kB", "#key-result")
+    browser.sees(WELL, "#verdict.good")
+    browser.sees("€€…", "#key-result pre")
+    picture(browser, MORE / "after-a-pause-key.png")
+
+
+@pytest.mark.soak
+def test_a_start_with_an_empty_disk_and_a_full_database(
+    browser: Browser, plain: CellCluster
+) -> None:
+    browser.open(plain.nodes["eu-1"].http_port, "events")
+    plain.kill("eu-3")
+    browser.sees("eu-3 stopped answering", "#view-events")
+    shutil.rmtree(plain.nodes["eu-3"].directory)
+    heal(plain)
+    browser.sees("eu-3 fetched", "#view-events")
+    picture(browser, MORE / "empty-disk.png", 5)
+    assert len(re.findall("eu-3 (was )?stopped", browser.text("#view-events"))) == 1
+
+    plain.admin("eu-1", "set", "--db", "2", "memory", "1MB")
+    with plain.connect("eu-1") as connection:
+        for database in 1, 3, 4, 5, 2:
+            write(connection, "SELECT", database)
+            write(connection, "SET", "k", "x")
+        blobs = (("SET", f"blob:{number}", "x" * 100_000) for number in range(100))
+        assert any(isinstance(connection.call(*it), Exception) for it in blobs)
+        connection.call("SET", "last", "x" * 100_000)
+    browser.go("Now")
+    browser.sees("writes that add data to database 2 are refused", "#headline")
+    browser.sees("leads 1 shard and 5 databases")
+    assert sorted(row[2:4] for row in browser.rows("Nodes")[1:]) == [["0", "1"]] * 2 + [["1", "1"]]
+    picture(browser, MORE / "full-database.png", until='[aria-label="Databases"]')
 
 
 @pytest.mark.soak

@@ -1,6 +1,7 @@
 """The console without a browser or sockets.  tests/cluster/test_console.py has both."""
 
 import asyncio
+import math
 import re
 from collections import Counter
 from functools import partial
@@ -21,7 +22,7 @@ from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.monitor.causes import Down, Silent
 from ringleader.runtime.monitor.http_request import HttpRequest
 from ringleader.runtime.users import Users
-from ringleader.services.locks.listing import LockListing
+from ringleader.services.locks.listing import LockListing, preview
 
 NODES = [{"name": name, "host": f"{name}.example"} for name in "abc"]
 CONFIG = parse_config({"name": "t", "shards": 512, "replicas": 3, "nodes": NODES})
@@ -76,6 +77,37 @@ def test_who_sees_secrets(settings: str, peer: str, headers: dict[str, str], sta
     host: Any = SimpleNamespace(name="a", server=server, config=config)
     request = HttpRequest("/", {"host": OWN} | headers, (peer, 1), (OWN, 2))
     assert access.Access(host).check(request).state == state
+
+
+def test_a_node_that_has_stood_still_does_not_call_its_keys_protected() -> None:
+    users = Users("")
+    server = SimpleNamespace(state=SimpleNamespace(users=users))
+    host: Any = SimpleNamespace(name="a", server=server, config=CONFIG)
+    request = HttpRequest("/", {"host": OWN}, (HERE, 1), (OWN, 2))
+    for until_s, state in (-math.inf, "later"), (math.inf, "open"):
+        users.confirm(until_s)
+        assert access.Access(host).check(request).state == state
+
+
+@pytest.mark.parametrize(
+    ("data", "shown"),
+    [
+        ("€€".encode(), "€…"),
+        ("a€".encode(), "a€"),
+        (b"ab\xe2", r"ab\xe2"),
+        (b"\xffabcd", r"\xffabc…"),
+    ],
+)
+def test_a_value_is_cut_between_characters(data: bytes, shown: str) -> None:
+    assert preview(data, 4) == shown
+
+
+def test_a_node_leads_no_more_shards_than_it_has() -> None:
+    own = status("a")
+    own["shards"].append({"id": 600, "database": 1, "role": "leader"})
+    answers = {"a": own, "b": status("b"), "c": status("c")}
+    node = finish(overview.summary(CONFIG, answers, {}, None))["nodes"][0]
+    assert (node["leads"], node["shards"], node["databases_led"]) == (512, 512, 1)
 
 
 def test_guessing_is_slow_also_from_many_addresses() -> None:

@@ -17,6 +17,7 @@ from ringleader.node.console.events import Event, EventLog
 from ringleader.node.console.history import NodeHistory, Sample
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.groups.recent_writes import RecentWrites
 from ringleader.runtime.membership.map import cluster_map as maps
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.leaders import LeaderChange, LeaderChangeLogger
@@ -37,22 +38,33 @@ def test_a_node_keeps_an_hour_of_its_figures() -> None:
     machine = SimpleNamespace(
         wall_s=lambda: now_s, monotonic_s=lambda: now_s, usage=lambda: (1, 0, now_s / 4)
     )
+    recent = RecentWrites()
+    replica = SimpleNamespace(number=0, failed=None, is_quiesced=True, leads=False)
+    replica.machine = SimpleNamespace(recent_writes=recent)
     host: Any = SimpleNamespace(
         name="a",
         host=machine,
-        shards=[SimpleNamespace(is_quiesced=True, leads=False)],  # which is not looked at further
-        peers=SimpleNamespace(names=[], answers=bool, scheduler=SimpleNamespace(add=finish)),
+        shards=[replica],
+        peers=SimpleNamespace(
+            names="b",
+            answers=lambda _: now_s < 3990,
+            draining=bool,
+            has_data=bool,
+            scheduler=SimpleNamespace(add=finish),
+        ),
         metrics=SimpleNamespace(write_counts=counts),
-        registry=SimpleNamespace(shard_bytes=lambda: 7),
+        registry=SimpleNamespace(shard_bytes=lambda: 7, running={0: replica}),
     )
     recorder = history.Recorder(host, lambda: 30 * now_s, lambda: 2 * now_s)
     while (now_s := now_s + 5) <= 4000:
         counts[1] += 1
+        recent.add(1000 * now_s, 20)
         recorder.poll()
     samples = recorder.history().samples
     assert [it.at_s for it in samples] == list(range(410, 4001, 10))
+    # The peer may have died just after the last period began.
     assert replace(samples[-1], resident_bytes=0) == Sample(
-        4000, 30, 0.25, (0, 2), data_bytes=7, errors=2, leads_nothing=True
+        4000, 30, 0.25, (0, 2), data_bytes=7, peers=1, errors=2, leads_nothing=True, writes=4
     )
 
 
@@ -89,6 +101,44 @@ def test_the_requests_of_the_others_outlast_a_node_that_has_lost_its_history() -
     assert [(it["rate"], it["missing"]) for it in merged] == [(3, 1), (3, 0)]
 
 
+def test_the_writes_of_a_dead_node_are_drawn_and_the_rest_is_a_gap() -> None:
+    samples = [
+        Sample(10, 0, peers=2, errors=0),
+        Sample(20, 1, peers=2, errors=0, writes=90),
+        Sample(30, 0, peers=1, errors=0),
+    ]
+    merged = finish(history.merge([NodeHistory(name, samples) for name in "ab"], 40))
+    assert [(it["rate"], it["errors"]) for it in merged] == [(None, None), (90, None), (0, 0)]
+
+
+def test_writes_count_in_the_period_of_their_entry() -> None:
+    recent = RecentWrites()
+    for time_ms, count in (5_000, 900), (40_000, 1), (49_999, 2), (50_000, 4):
+        recent.add(time_ms, count)
+    assert [recent.of_period(end_s) for end_s in (10, 40, 50, 60, 70)] == [0, 0, 3, 4, 0]
+    recent.add(70_000, 8)
+    assert [recent.of_period(end_s) for end_s in (70, 80)] == [0, 8]
+
+
+@pytest.mark.parametrize(("has_data", "stops"), [(False, []), (True, ["stopped"])])
+def test_a_node_that_goes_to_fetch_its_data_has_not_stopped(has_data: bool, stops: Any) -> None:
+    log = EventLog("a")
+    for answers, is_draining in (True, False), (True, True), (False, True):
+        peers: Any = SimpleNamespace(
+            names="b",
+            answers={"b": answers}.get,
+            draining={"b": is_draining}.get,
+            has_data={"b": has_data and answers}.get,
+        )
+        log.watch(peers)
+    assert [it.kind for it in log] == stops
+
+
+def test_the_cause_of_an_election_is_not_told_as_the_present() -> None:
+    event = Event(1, "election", "a", "shard 0", "2", why="b does not answer")
+    assert finish(events.merge({"a": [event]}))[0]["why"] == "at that time, b does not answer"
+
+
 def test_an_outage_has_errors_and_no_lag() -> None:
     """The node b runs a release that records neither errors nor whether it leads."""
     well = Sample(10, 5, errors=0, leads_nothing=True)
@@ -107,7 +157,9 @@ def test_a_replica_that_is_fetched_again_has_not_moved() -> None:
 def test_a_node_that_stood_still_blames_nobody_else() -> None:
     now_s, answers = 0, {"b": True, "c": True}
     log = EventLog("a", lambda: now_s)
-    peers: Any = SimpleNamespace(names="bc", answers=answers.get, draining=lambda _: False)
+    peers: Any = SimpleNamespace(
+        names="bc", answers=answers.get, draining=lambda _: False, has_data=bool
+    )
     log.watch(peers)
     answers |= {"b": False, "c": False}
     for now_s in range(25, 35):
@@ -156,7 +208,9 @@ def test_a_node_that_comes_and_goes_is_listed_once_each_time() -> None:
 
 def test_many_elections_do_not_push_out_their_cause() -> None:
     log, answers = EventLog("a"), {"b": False, "c": True}
-    peers: Any = SimpleNamespace(names="bc", answers=answers.get, draining=lambda _: False)
+    peers: Any = SimpleNamespace(
+        names="bc", answers=answers.get, draining=lambda _: False, has_data=bool
+    )
     log.watch(peers)
     answers |= {"b": True, "c": False}  # b answers for the first time
     log.watch(peers)
@@ -206,14 +260,14 @@ def test_round_trips_are_medians_of_open_connections() -> None:
 
 def test_probes_are_no_requests_also_after_they_close() -> None:
     sessions = {
-        1: SimpleNamespace(options=SimpleNamespace(name=PROBE_CLIENT_NAME), taken_count=40),
-        2: SimpleNamespace(options=SimpleNamespace(name=b""), taken_count=2),
+        1: SimpleNamespace(options=SimpleNamespace(name=PROBE_CLIENT_NAME), finished_count=40),
+        2: SimpleNamespace(options=SimpleNamespace(name=b""), finished_count=2),
     }
-    state = SimpleNamespace(sessions=sessions, commands_count=42)
+    state = SimpleNamespace(sessions=sessions, closed_commands_count=0)
     node: Any = SimpleNamespace(server=SimpleNamespace(state=state))
     service = DataConsoleService(node)
     assert service.requests() == 2
-    del sessions[1]
+    state.closed_commands_count += sessions.pop(1).finished_count
     assert service.requests() == 2
 
 

@@ -242,8 +242,10 @@ def test_a_read_that_waits_for_a_quorum_follows_the_split(group: Splitting) -> N
     group["a"].time.pass_s(15 * TICK_S)
     client.send(f"GET {HIGH}")
     assert client.session.unanswered_count, "the lease has ended"
+    assert client.session.finished_count == 0
     group.split()
     assert client.replies() == "$1 2"
+    assert client.session.finished_count == 1
 
 
 def test_batches_behind_the_split_and_the_queue_come_back_in_order(group: Splitting) -> None:

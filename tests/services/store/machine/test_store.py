@@ -609,3 +609,13 @@ def test_a_watch_that_ended_does_not_come_back(shard: Shard) -> None:
     shard.line("SET k unseen")
     shard.line("WATCH k")
     assert execute(shard, [(b"k", version)]) is NULL_ARRAY
+
+
+@pytest.mark.parametrize("command", [[b"SET", b"k", b"v"], [b"INCR", b"k"]], ids=["in-c", "other"])
+def test_a_follower_counts_each_command_of_a_batch(command: list[bytes]) -> None:
+    follower, entry = Store(), encode_batch(15_000, [command] * 3)
+    follower.answering = False
+    follower.apply([(1, entry)])
+    for _ in follower.applying(2, entry):
+        pass
+    assert follower.recent_writes.of_period(20) == 6

@@ -30,7 +30,7 @@ export async function askProtected(view, query) {
   const sent = password;
   const answer = await ask(view, query, sent === null ? {} : { "Ringleader-User": encode(user), "Ringleader-Password": encode(sent) });
   if (answer.access && sent === password) {
-    if (answer.access.state !== "open") password = null; // or each update would be another guess
+    if (!["open", "later"].includes(answer.access.state)) password = null; // or each update would be another guess
     document.dispatchEvent(new CustomEvent("access", { detail: answer.access }));
   }
   return answer;

@@ -10,8 +10,10 @@ const ENCODED_MAX = 24000;
 let asked = 0;
 /** The nodes and leaders at the time of the result that is shown, if there is one. */
 let shown = null;
+/** Whether the last search got no result because of the node that serves the page. */
+let isUnanswered = false;
 
-const situation = (now) => now?.nodes.map((node) => [node.name, node.alive, node.leads]).join();
+const situation = (now) => now && [now.outlook.stopped, now.nodes.map((node) => [node.name, node.alive, node.leads, node.databases_led])].join();
 
 function content(key, found) {
   if (found.trouble) return note("bad", [userText(key), ` cannot be read now: ${found.trouble}`]);
@@ -33,7 +35,7 @@ export function listDatabases({ databases }) {
 
 /** Show no result, also none that is under way. */
 export function forgetKey(...instead) {
-  [asked, shown] = [asked + 1, null];
+  [asked, shown, isUnanswered] = [asked + 1, null, false];
   show(byId("key-result"), instead);
 }
 
@@ -47,6 +49,11 @@ export function findKey(now) {
   return lookUp(key, now);
 }
 
+/** The node has answered another question, so the next `refreshKey` repeats a search that it has missed. */
+export function retryKey() {
+  if (isUnanswered) shown = "unanswered";
+}
+
 /** Ask again once a node or a leader has changed. */
 export function refreshKey(now) {
   if (shown && shown !== situation(now)) findKey(now);
@@ -56,8 +63,9 @@ async function lookUp(key, now) {
   const number = asked;
   const found = await askProtected("key", { key, db: byId("key-db").value });
   if (number !== asked) return;
+  shown = found.access ? null : situation(now);
+  isUnanswered = found.isLost || found.access?.state === "later";
   if (found.access || found.error) return show(byId("key-result"), found.error && note("bad", found.error));
-  shown = situation(now);
   const nodes = now?.nodes ?? [];
   const dc = nodes.find((node) => node.name === found.leader)?.dc;
   show(byId("key-result"), h("div.stack",

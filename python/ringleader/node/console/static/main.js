@@ -4,9 +4,9 @@ import { ask, askProtected, unlock } from "./api.js";
 import { byId, show } from "./dom.js";
 import { showEvents } from "./events.js";
 import { clock } from "./format.js";
-import { findKey, forgetKey, listDatabases, refreshKey } from "./key.js";
+import { findKey, forgetKey, listDatabases, refreshKey, retryKey } from "./key.js";
 import { showLocks } from "./locks.js";
-import { makePlan, showMoves } from "./moves.js";
+import { forgetLostPlan, makePlan, showMoves } from "./moves.js";
 import { showNow } from "./now.js";
 import { showSilence, showVerdict } from "./verdict.js";
 
@@ -26,6 +26,7 @@ let past = null;
 const needsStore = (name) => name === "key" || name === "locks";
 const isProtected = () => needsStore(view);
 const isOpen = () => access?.state === "open";
+const isUndecided = () => access === null || access.state === "later";
 
 function draw() {
   if (now?.is_store === false && isProtected()) view = "now";
@@ -33,6 +34,7 @@ function draw() {
   for (const name of VIEWS) byId(`view-${name}`).hidden = name !== view || isShut;
   for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.hash === `#${view}` ? "page" : null;
   byId("gate").hidden = !isShut || access === null;
+  show(byId("gate-title"), isUndecided() ? "Keys and locks will be shown in a moment" : "Keys and locks are protected");
   byId("gate-form").hidden = access?.state !== "password";
   show(byId("gate-why"), access?.why);
   if (now === null) return;
@@ -54,6 +56,8 @@ async function updateOverview() {
   if (now === null) performance.mark("shown");
   [now, nowAt] = [answer, new Date()];
   showVerdict(now);
+  retryKey();
+  forgetLostPlan();
   draw();
 }
 
@@ -65,7 +69,7 @@ async function updateHistory() {
 }
 
 async function updateProtected() {
-  if (isProtected() && access === null) await askProtected("access");
+  if (isProtected() && isUndecided()) await askProtected("access");
   if (view === "locks" && isOpen()) await showLocks();
 }
 

@@ -13,6 +13,8 @@ const ROUTE = [
 let asked = 0;
 /** The nodes that a plan on the page was made for, and which of them were up. */
 let members = "";
+/** Whether the page says that its node has not answered the request for a plan. */
+let isLost = false;
 
 function job(it) {
   const isRunning = it.state === "running";
@@ -81,13 +83,21 @@ function planned(plan) {
     plan.count > plan.moves.length && h("p.soft", `And ${plural(plan.count - plan.moves.length, "more move")}.`));
 }
 
+/** The node answers again. */
+export function forgetLostPlan() {
+  if (isLost) show(byId("plan-summary"));
+  isLost = false;
+}
+
 export async function makePlan() {
+  isLost = false;
   const [input, number] = [byId("plan-dc"), ++asked];
   const dc = input.value.trim() || input.placeholder;
   show(byId("plan-summary"), "Planning…");
   show(byId("plan-result"));
   const plan = await ask("plan", { dc, zone: byId("plan-zone").value.trim() });
   if (number !== asked) return;
+  isLost = Boolean(plan.isLost);
   if (plan.error) return show(byId("plan-summary"), plan.error);
   const effect = plan.count > 0
     ? [h("strong", plural(plan.count, "move")), " would take about ", h("strong", duration(plan.seconds))]

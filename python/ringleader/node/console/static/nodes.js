@@ -14,12 +14,12 @@ const STATES = {
 const datacenters = (nodes) => [...new Set(nodes.map((node) => node.dc))];
 const byName = (it) => it.name;
 
-export function nodeCard({ nodes, databases, at_s: nowS, is_store: isStore }) {
+export function nodeCard({ nodes, at_s: nowS, is_store: isStore }) {
   const groups = datacenters(nodes).map((dc) => {
     const items = nodes.filter((node) => node.dc === dc);
     const up = items.filter((node) => node.alive).length;
-    const led = databases.filter((it) => items.some((node) => node.name === it.leader)).length;
-    const shards = plural(items.reduce((sum, node) => sum + node.leads, 0) - led, "shard");
+    const total = (key) => items.reduce((sum, node) => sum + node[key], 0);
+    const [shards, led] = [plural(total("leads"), "shard"), total("databases_led")];
     const remark = h("small", `${up} of ${items.length} up, leads ${shards}`, led > 0 && ` and ${plural(led, "database")}`);
     return { key: dc, title: dc && [`Datacenter ${dc} `, remark], items };
   });

@@ -81,8 +81,9 @@ function missingRemark(past) {
   const partial = past?.samples.filter((it) => it.missing) ?? [];
   if (partial.length === 0) return null;
   const most = Math.max(...partial.map((it) => it.missing));
-  return note("warn", `Up to ${clock(partial.at(-1).at_s)}, the figures of ${plural(most, "node")} are missing, because a node `
-    + "keeps its history in memory. The charts show what the other nodes know, so there may have been more requests.");
+  return note("plain", `Up to ${clock(partial.at(-1).at_s)}, the figures of ${plural(most, "node")} are missing, because a node `
+    + "keeps its history in memory. For that time, the chart of requests shows what the other nodes have answered or "
+    + "applied, so there may have been more. A gap means that nobody knows.");
 }
 
 function shardTable({ shards, nodes, is_store: isStore }) {
