@@ -287,8 +287,8 @@ def test_up_prints_a_line_that_takes_a_lock(start: Callable[..., Any], base_port
     env = {**os.environ, "PYTHONPATH": str(Path(local.__file__).parents[2]), "COLUMNS": "60"}
     process = start("-m", "ringleader", "up", "--dir", "c", "--base-port", str(base_port), env=env)
     (line,) = (each for each in greeting(process) if "ringleader lock" in each)
-    out, error = start("-m", *line.split(), env=env).communicate(timeout=60)
-    assert out.strip() == b"working", error
+    done = subprocess.run(shlex.split(line), cwd="/", capture_output=True, timeout=60, check=False)
+    assert done.stdout.strip() == b"working", done.stderr
     process.terminate()
     assert process.wait(60) == 0
 
