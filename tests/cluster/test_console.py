@@ -517,7 +517,13 @@ def test_the_tabs_recover_from_a_pause_of_their_node(browser: Browser, plain: Ce
     browser.sees("does not answer", "#plan-summary")
     time.sleep(3)
     browser.go("Locks")
+    for name in "eu-2", "eu-3":  # so that the node's check of its users lasts for a moment
+        plain.pause(name)
     plain.resume("eu-1")
+    browser.sees("will be shown in a moment", "#gate")
+    picture(browser, MORE / "after-a-pause-checking.png")
+    for name in "eu-2", "eu-3":
+        plain.resume(name)
     browser.sees("No lock is held")
     browser.sees(WELL, "#verdict.good")
     picture(browser, MORE / "after-a-pause-locks.png")
