@@ -236,15 +236,16 @@ def run(
 
 def broken_promises(fault: str, counts: dict[str, Count]) -> list[str]:
     """Return the promises that a run has broken. Only the death of their own node may repeat the
-    requests of the clients that are no workers, or end Celery's worker: kombu can raise an
-    AttributeError when all its connections break at once."""
+    requests of the clients that are no workers. Celery's worker may exit then, because kombu can
+    raise an AttributeError when all its connections break at once, and on -UNCERTAIN."""
     found = [f"{name} lost {it.lost} jobs." for name, it in counts.items() if it.lost]
     if fault == "kill":
         return found
     for name in ("once", "resetting", "counting"):
         if twice := counts[name].twice:
             found.append(f"{name} had {twice} repeats.")
-    if "celery" in counts and (exits := counts["celery"].exits):
+    has_majority = fault not in ("outage", "stall")
+    if has_majority and "celery" in counts and (exits := counts["celery"].exits):
         found.append(f"Celery's worker exited {exits} times.")
     return found
 

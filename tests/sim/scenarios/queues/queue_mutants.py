@@ -23,7 +23,7 @@ from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.blocked import BlockedCommand, BlockedCommands
-from ringleader.services.store.redis.disconnects import is_repeatable
+from ringleader.services.store.redis.disconnects import is_unexecuted
 from ringleader.services.store.redis.peer_watch import PeerWatch
 from ringleader.services.store.redis.receipts import Receipts
 from ringleader.services.store.redis.redelivery import Redelivery
@@ -243,21 +243,22 @@ class StalledDisks(Ordinary):
 
 
 class Outage(Ordinary):
-    """The majority is gone for 6 s, while Celery records a job. It would exit on an error."""
+    """The majority is gone for 6 s, while a client claims a job in a transaction. After a closed
+    connection it would claim again, and take the reply 0 for the success of another client."""
 
     def _play(self) -> None:
         self._send(0, Kind.PUSH)
         self.clock.after(SECOND, lambda _: self.nemesis.isolate(self.own.id, 6 * SECOND))
-        self.own.later(SECOND + 1000, self._record)
+        self.own.later(SECOND + 1000, self._claim)
 
-    def _record(self) -> None:
-        self._call = QueueCall(b"record", self.own.id, self.clock.now_us, Kind.READ, QUEUES[0])
-        commands = "MULTI", "ZADD unacked_index 1 tag", "HSET unacked tag job", "EXEC"
+    def _claim(self) -> None:
+        self._call = QueueCall(b"claim", self.own.id, self.clock.now_us, Kind.READ, QUEUES[0])
+        commands = "MULTI", "SADD claimed job", "EXEC"
         self._connect().write([(self._call, [it.encode().split() for it in commands])])
 
     def check(self) -> None:
-        if self._call.reply is not PENDING:
-            self.checker.violate(7, f"Celery's worker exits on {self._call.reply}")
+        if self._call.reply is PENDING:
+            self.checker.violate(15, "a claim that may take effect gets no error, and is repeated")
 
 
 class Peak(RetryScenario):
@@ -372,8 +373,8 @@ MUTANTS = {
         "receipts.second_pop_s = 0\n        if False:", "none", Crowd),
     "reset-acknowledges-nothing": Mutant(
         "17", Receipts.transport_closed, "if self.is_open and", "if False and", "none", Resetting),
-    "record-of-a-job-gets-an-error": Mutant(
-        "7", is_repeatable, "return name in _REPEATABLE", "return False", "none", Outage),
+    "uncertain-claim-closes-its-connection": Mutant(
+        "15", is_unexecuted, "(_UNEXECUTED)", "(_CODES)", "none", Outage),
     "delivery-is-never-confirmed": Mutant(
         "12", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
         RedeliveryScenario),

@@ -158,10 +158,10 @@ def test_a_job_returns_only_if_its_worker_leaves_after_another_node_has_failed(s
         (Crowd, "deliveries confirmed", 20),
         (Resetting, "short-lived connections that reset", 1),
         (StalledDisks, "replies -UNCERTAIN", 1),
-        (Outage, "connections closed by their node", 1),
+        (Outage, "replies -UNCERTAIN", 1),
     ],
 )
-def test_ordinary_clients_repeat_nothing_and_outlive_an_outage(story, event, count) -> None:
+def test_ordinary_clients_repeat_nothing(story, event, count) -> None:
     for seed in seeds(range(1, 3), soak=20):
         assert sound(settings(seed, "none"), story).coverage[event] == count
 

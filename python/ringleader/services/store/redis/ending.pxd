@@ -9,6 +9,5 @@ from ringleader.services.store.redis.waiters cimport ReplySlot
 cdef class Ending:
     cdef readonly int stage, input
     cdef public ReplySlot first_write
-    cdef public object repeatable_write
     cdef object _session, _backlog
     cdef RequestParser _parser

@@ -32,7 +32,7 @@ from typing import Final, Protocol, Self
 from ringleader.limits import CLIENT_GIVE_UP_SECONDS, CLIENT_READ_AHEAD_BYTES
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups.request_ids import SKIPPED
-from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.routing.pending import UNCERTAIN
 from ringleader.services.store.redis.admission import Admission
 from ringleader.services.store.redis.blocked import BlockedCommand
@@ -86,19 +86,10 @@ class Ending:
 
     Attributes:
         stage, input: see the tables above.
-        repeatable_write: the slot of the last repeatable transaction (`disconnects.py`), and
-        first_write: that of the first other write, both since the connection was last idle.
+        first_write: the slot of the first write since the connection was last idle.
     """
 
-    __slots__ = (
-        "_backlog",
-        "_parser",
-        "_session",
-        "first_write",
-        "input",
-        "repeatable_write",
-        "stage",
-    )
+    __slots__ = ("_backlog", "_parser", "_session", "first_write", "input", "stage")
 
     def __init__(
         self, session: Session, parser: RequestParser, backlog: deque[list[bytes]]
@@ -106,7 +97,6 @@ class Ending:
         self._session, self._parser, self._backlog = session, parser, backlog
         self.stage, self.input = SERVING, OPEN
         self.first_write: ReplySlot | None = None
-        self.repeatable_write: ReplyWaiter | None = None
 
     @property
     def is_finished(self) -> bool:
@@ -116,8 +106,7 @@ class Ending:
     @property
     def may_repeat_a_write(self) -> bool:
         """Return whether the client could apply a write twice if its connection broke now."""
-        has_written = self.first_write is not None or self.repeatable_write is not None
-        return has_written and self._session.blocker is None
+        return self.first_write is not None and self._session.blocker is None
 
     # --- the node's side ------------------------------------------------------------------------
 
@@ -186,9 +175,6 @@ class Ending:
         session.encode_ready()
         if self.input != OPEN or self.stage != SERVING or not session.options.replying:
             return
-        if output.pending and self._has_only_repeatable_writes():
-            self.disconnect(Disconnect(UNCERTAIN.text))
-            return
         if output.pending and output.long_reply is None:  # RESP cannot take back half a reply
             count = len(output.pending)
             session.state.errors_count += count
@@ -211,15 +197,10 @@ class Ending:
         session, first = self._session, self.first_write
         if self.stage == GIVEN_UP and self.input != LOST:  # it may still read its errors
             return False
-        if not is_unexecuted(error):
-            return self._has_only_repeatable_writes()
-        if not (session.database or session.state.policy.hides_failover):
+        if not (is_unexecuted(error) and (session.database or session.state.policy.hides_failover)):
             return False
         is_harmless = first is None or first.reply is PENDING or is_unexecuted(first.reply)
         return is_harmless or session.options.library.startswith(RESENDING)
-
-    def _has_only_repeatable_writes(self) -> bool:
-        return self.repeatable_write is not None and self.first_write is None
 
     def disconnect(self, reply: Disconnect) -> None:
         """Close the connection in place of a reply. The client will send the rest again."""
