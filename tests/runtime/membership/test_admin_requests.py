@@ -364,6 +364,34 @@ def test_a_plan_counts_the_lock_service():
     assert "the lock service will be on n1:" in plan.notes[0]
 
 
+@pytest.mark.parametrize(
+    ("hosts", "dc", "host", "verb", "moves"),
+    [
+        (["127.0.0.1"] * 3, "eu", "127.0.0.1", "", False),
+        (["127.0.0.1", "localhost", "::1"], "eu", "127.0.0.1", "", False),
+        (["127.0.0.1"] * 3, "us", "127.0.0.1", "will", True),
+        (["one", "two", "three"], "eu", "four", "", False),
+        (["one", "two", "three"], "us", "four", "will", True),
+        (["one"] * 3, "eu", "one", "may", False),
+        (["one"] * 3, "eu", "two", "may", True),
+    ],
+)
+def test_an_invitation_promises_only_what_holds_on_any_machine(hosts, dc, host, verb, moves):
+    cluster = Cluster()
+    nodes = zip(cluster.map.nodes.values(), hosts, strict=True)
+    cluster.commit(cluster.map.with_nodes(*(replace(node, host=it) for node, it in nodes)))
+    cluster.commit(cluster.map.with_reserved_group(("n1", "n2", "n3")))
+    plan = cluster.submit(ask.Add("n4", b"key", dc, "d"))
+    verbs = [it.split()[3] for it in plan.notes if it.startswith("the lock service")]
+    assert verbs == [verb] * bool(verb)
+    assert any("further machine" in it for it in plan.notes) == (verb == "may")
+    cluster.submit(ask.Join("n4", b"key", disk_of("n4"), host, 11, 12, 13))
+    cluster.run()
+    assert ("n4" in cluster.map.reserved_groups[0].nodes) == moves
+    if verb != "may":
+        assert sorted(cluster.moved) == [(move.group, move.target) for move in plan.moves]
+
+
 def test_a_pause_makes_no_drain_unsafe():
     cluster = Cluster()
     cluster.submit(ask.Pause())
