@@ -35,6 +35,10 @@ CELL_QUOTA_DEPTH_MAX: Final = 8
 CELL_DELAY_MS_MAX: Final = 60_000
 #: How long an empty container znode stays before it is deleted.
 CELL_CONTAINER_MS: Final = 60_000
+#: A container that has had a second child stays longer, until the cell, a znode above it or a quota
+#: has used this share of its limit. That is below CELL_PRUNE_SHARE, so that the containers which
+#: stay never shorten the time of the others.
+CELL_KEEP_SHARE: Final = 0.4
 #: How long an empty container stays once the cell, or a znode above the container, has used
 #: CELL_PRUNE_SHARE of its limit.
 CELL_PRUNE_MS: Final = 1_000

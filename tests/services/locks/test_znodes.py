@@ -83,6 +83,40 @@ def test_a_container_goes_a_minute_after_its_last_child(lone: Lone, ann: Client)
     assert ann.names("/") == ["full", "lock", "new", "zookeeper"]
 
 
+def use(client: Client, path: str, times: int) -> None:
+    """Create a container, and let so many children come and go."""
+    client.do(f.create(path, mode=f.CONTAINER))
+    client.do(*[f.create(f"{path}/c"), f.delete(f"{path}/c")] * times)
+
+
+def test_a_container_that_has_had_a_second_child_stays(lone: Lone, ann: Client) -> None:
+    use(ann, "/once", 1)
+    use(ann, "/twice", 2)
+    lone.wait(62)
+    assert ann.names("/") == ["twice", "zookeeper"]
+
+
+@pytest.mark.parametrize("bound", ["znodes_max", "bytes_max", "listing", "quota"])
+def test_containers_that_stay_make_room_before_others_lose_their_minute(bound: str) -> None:
+    bounds = {
+        "znodes_max": c.Bounds(znodes_max=100),
+        "bytes_max": c.Bounds(bytes_max=600),
+        "listing": c.Bounds(listing_bytes_max=600),
+    }
+    lone = Lone(bounds=bounds.get(bound, c.Bounds()))
+    ann = lone.connect()
+    ann.do(f.create("/a"))
+    if bound == "quota":
+        ann.do(f.create(QUOTA), f.create(f"{QUOTA}/zookeeper_limits", b"countHardLimit=100"))
+    for number in range(10, 51):
+        use(ann, f"/a/{number}", 2)
+    lone.wait(59)
+    assert len(ann.names("/a")) == 41
+    use(ann, "/a/99", 2)
+    lone.wait(3)
+    assert ann.names("/a") == ["99"]
+
+
 @pytest.mark.parametrize("bound", ["znodes_max", "bytes_max", "listing"])
 def test_empty_containers_go_at_once_when_room_gets_short(
     bound: str, monkeypatch: pytest.MonkeyPatch
