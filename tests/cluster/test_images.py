@@ -1,8 +1,10 @@
 """Real nodes notice a snapshot of their volume, and take nothing else for one."""
 
+import re
 import shutil
 import time
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from click.testing import CliRunner
@@ -126,6 +128,41 @@ def test_a_later_node_keeps_the_writes_that_restored_nodes_lack(tmp_path: Path) 
         assert "52 keys in 1 shard and 1 database" in saved.output
 
 
+@pytest.mark.ci("raft")
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_fork_is_reported_until_the_later_node_refetches(tmp_path: Path, consensus: str) -> None:
+    def metric(name: str) -> bytes:
+        with urlopen(f"http://127.0.0.1:{cluster.nodes[name].http_port}/metrics") as page:
+            return re.findall(rb"^ringleader_replicas_may_differ (\d)", page.read(), re.M)[0]
+
+    with Cluster(tmp_path / "c", settings={"shards": 1, "consensus": consensus}) as cluster:
+        older = "eu-1", "eu-2"
+        cluster.start()
+        cluster.healthy("eu-1")
+        cluster.stop()
+        images = {name: snapshot(cluster, name) for name in older}
+        cluster.start()
+        wait_until(lambda: cluster.call("eu-3", "SET", "earlier", 1), "it writes")
+        for name in older:
+            write_until_heard(cluster, name, "eu-3")
+        cluster.kill()
+        for name, image in images.items():
+            volumes.restore(image, cluster.nodes[name].directory)
+        cluster.start(*older)
+        wait_until(lambda: cluster.call("eu-1", "SET", "since", 1), "the restored nodes write")
+        cluster.launch("eu-3")
+        wait_until(lambda: [*map(metric, cluster.nodes)] == [b"1", b"1", b"0"], "the alarm")
+        status = " ".join(cluster.run("eu-1", "status", "--check", codes=(1,)).split())
+        assert "without eu-3" in status
+        assert status.index("--from-dir") < status.index("--refetch")
+        cluster.kill("eu-3")
+        cluster.launch("eu-3", options=["--refetch"])
+        cluster.healthy("eu-1")
+        with cluster.connect("eu-3") as client:
+            client.call("READONLY")
+            assert client.call("MGET", "earlier", "since") == [None, b"1"]
+
+
 def test_a_mistaken_restore_of_two_nodes_can_be_undone(tmp_path: Path) -> None:
     with Cluster(tmp_path / "c", settings={"shards": 1}) as cluster:
         older, first = ("eu-1", "eu-2"), cluster.nodes["eu-1"].directory
@@ -148,6 +185,9 @@ def test_a_mistaken_restore_of_two_nodes_can_be_undone(tmp_path: Path) -> None:
         cluster.start("eu-1", "eu-3")
         cluster.launch("eu-2")
         wait_until(lambda: said(cluster, "eu-2", NOTICED), "the two histories meet")
+        wait_until(lambda: said(cluster, "eu-1", "may differ"), "the fork is reported")
+        cluster.kill("eu-2")
+        cluster.launch("eu-2", options=["--refetch"])
         cluster.healthy("eu-1")
         assert cluster.call("eu-2", "GETSET", "k", "next") == b"latest"
 

@@ -22,6 +22,7 @@ ALERTS = [
     ("NodeDown", "up", "0+0x30"),
     ("Failed", "ringleader_failed", "1+0x30"),
     ("Failed", 'ringleader_replica_faults{kind="failed"}', "1+0x30"),
+    ("ReplicasMayDiffer", "ringleader_replicas_may_differ", "1+0x30"),
     ("Overloaded", "ringleader_overloaded", "1+0x30"),
     ("LongScript", "ringleader_script_running_seconds", "0+60x30"),
     ("DiskHangs", "ringleader_disk_silent_seconds", "0+60x30"),

@@ -447,6 +447,8 @@ def repair_a_node(operator: Operator) -> None:
     has_its_data(operator, "ap-1")
     operator.run("systemctl stop ringleader@ap-1", "ap-1")
     operator.follow("later.backup", "ap-1")
+    operator.run("mkdir -p /mnt/snapshot && cp -a /var/lib/ringleader/ap-1 /mnt/snapshot", "ap-1")
+    operator.follow("snapshot.backup", "ap-1")
     operator.run("rm -r /var/lib/ringleader /etc/ringleader", "ap-1")
     hand_out(operator, "ap-1")
     has_its_data(operator, "ap-1")

@@ -6,10 +6,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 from replicated.members import Cluster, running
 from runtime.counter import TIMEOUT_S, wait_for
 from support import volumes
 
+from ringleader.cli.app import app
 from ringleader.errors import IdentityError, RingleaderError
 from ringleader.replicated import Unavailable, new_secret
 from ringleader.runtime.datadir import counters
@@ -168,3 +170,39 @@ def test_no_command_waits_for_the_counters(tmp_path: Path, monkeypatch: pytest.M
             assert [cluster[name].get().add(1) for name in "abc"] == [1, 2, 3]
         finally:
             resume.set()
+
+
+@pytest.mark.parametrize("keeps_earlier", [False, True])
+def test_a_fork_is_reported_and_both_remedies_work(tmp_path: Path, keeps_earlier: bool) -> None:
+    def problems() -> str:
+        return " ".join(text for it in cluster.members.values() for text in it.status()["problems"])
+
+    def heard(name: str) -> int:
+        return counters.read(tmp_path / "c").heard.get(name, counters.Heard()).counter
+
+    with running(tmp_path) as cluster:
+        count_to_115(cluster)
+        images = {it: shutil.copytree(tmp_path / it, tmp_path / f"{it}.image") for it in "ab"}
+        for name in "abc":
+            cluster.start(name)
+        assert cluster["c"].get(timeout=TIMEOUT_S).add(1000) == 1115
+        own = {name: counters.read(image).own.get("c", 0) for name, image in images.items()}
+        wait_for(lambda: all(heard(name) > own[name] for name in own), "c hears both")
+        cluster.stop()
+        for name, image in images.items():
+            volumes.restore(image, tmp_path / name)
+            cluster.start(name)
+        assert cluster["a"].get(timeout=TIMEOUT_S).add(1) == 116
+        cluster.start("c")
+        wait_for(lambda: "may differ" in problems(), "the alarm")
+        assert 'refetch="' in problems()
+        assert "--from-dir" not in problems()
+        if keeps_earlier:
+            cluster.stop("ab")
+            words = "cluster", "recover", "a", "b", "--accept-loss", "--dir", str(tmp_path / "c")
+            done = CliRunner().invoke(app, words)
+            assert done.exit_code == 0, done.output
+        else:
+            cluster.start("c", refetch="after the fork")
+        wait_for(lambda: not problems(), "the alarm ends")
+        assert cluster["c"].get(timeout=TIMEOUT_S).value() == (1115 if keeps_earlier else 116)

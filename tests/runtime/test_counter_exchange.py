@@ -1,4 +1,5 @@
-"""A node is doubted when a peer has heard it later than its disk says, and at no other time."""
+"""A node is doubted when a peer has heard it later than its disk says, and at no other time.
+If it has voted before it learns that, it reports a fork until one side has refetched."""
 
 import asyncio
 import errno
@@ -10,14 +11,17 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
+from ringleader.limits import FORK_PERIODS_MAX
 from ringleader.runtime.counter_exchange import PREFIX, CounterExchange
 from ringleader.runtime.datadir import counters, disks
 from ringleader.runtime.datadir.about import About
-from ringleader.runtime.datadir.counters import CounterRecord, Heard
+from ringleader.runtime.datadir.counters import CounterRecord, ForkRecord, Heard
 from ringleader.runtime.peers.codec import Hello
 
 STORED = Path(__file__).parents[1] / "vectors" / "counters-1.json"
+STORED_WITH_FORKS = STORED.with_name("counters-1-forks.json")
 
 
 class Node:
@@ -26,6 +30,7 @@ class Node:
     def __init__(self, world: World, name: str, disk: bytes = b"") -> None:
         self.world, self.name = world, name
         self.disk = SimpleNamespace(id=(disk or name.encode()) * 16, state=disks.MEMBER)
+        self.disk.refetch = SimpleNamespace(incarnation=0)
         self.directory = world.folder / self.disk.id.hex()
         self.directory.mkdir()
         self.wall_s, self.batch_count, self.write_count = 1e9, 0, 0
@@ -41,6 +46,7 @@ class Node:
         for name in self.links:
             self.world.nodes[name].links.remove(self.name)
         self.links.clear()
+        self.has_voted = False
         world = self.world
         host = SimpleNamespace(
             monotonic_s=lambda: world.now_s,
@@ -48,6 +54,8 @@ class Node:
             in_thread=self.in_thread,
         )
         self.peers: Any = SimpleNamespace(
+            name=self.name,
+            hello=SimpleNamespace(is_copy=False),
             host=host,
             loop=world.loop,
             names=[name for name in "abc" if name != self.name],
@@ -56,8 +64,19 @@ class Node:
             send_data=lambda name, data: world.nodes[name].exchange.receive(self.name, data),
         )
         self.exchange = CounterExchange(
-            self.directory, self.disk, self.peers, self.logger, self.doubt, lambda: None
-        )
+            self.directory, self.disk, self.peers, self.logger, self.doubt,
+            lambda met: self.has_voted and not all(name in met for name in "abc"), lambda: None,
+        )  # fmt: skip
+
+    def vote(self) -> None:
+        self.has_voted = True
+        self.world.run(1)
+
+    def refetch(self) -> None:
+        """Start with --refetch, and get all data from nodes that the test does not show."""
+        self.disk.refetch.incarnation += 1
+        self.start()
+        self.world.run(1)
 
     async def in_thread(self, call: Callable[..., None], *arguments: object) -> None:
         if self.is_full:
@@ -110,6 +129,9 @@ class World:
 
     def doubts(self) -> dict[str, list[str]]:
         return {name: node.doubts for name, node in self.nodes.items() if node.doubts}
+
+    def forks(self) -> dict[str, set[str]]:
+        return {name: it.exchange.forked for name, it in self.nodes.items() if it.exchange.forked}
 
 
 @pytest.fixture
@@ -282,10 +304,144 @@ def test_a_stop_saves_the_last_counter_also_while_python_shuts_down(world: World
     assert counters.read(world.b.directory).heard["a"].counter == 2**62
 
 
-def test_the_stored_format_opens_and_is_written(tmp_path: Path) -> None:
-    shutil.copy(STORED, tmp_path / counters.FILE_NAME)
+def fork(world: World) -> None:
+    """Put a back to an image that b is the witness of, and let it vote beside c."""
+    world.a.restore(outdated_image(world))
+    world.a.meet(world.c)
+    world.a.vote()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_vote_before_the_witness_is_reported_after_any_restart(world: World, restarts) -> None:
+    fork(world)
+    if restarts:
+        world.a.start()
+    world.a.meet(world.b)
+    for node in world.nodes.values():
+        assert world.forks() == {"a": {"b"}}
+        node.start()
+        world.a.meet(world.b)
+    assert world.a.logger.error.call_count == 1
+
+
+def test_a_vote_just_before_the_hello_of_the_witness_counts(world: World) -> None:
+    world.a.restore(outdated_image(world))
+    world.a.has_voted = True
+    world.a.meet(world.b)
+    assert world.forks() == {"a": {"b"}}
+
+
+@pytest.mark.parametrize("jump_s", [0, -3600])
+def test_a_vote_from_before_the_image_is_no_fork(world: World, jump_s: float) -> None:
+    world.a.vote()
+    world.a.wall_s += jump_s
+    world.a.restore(outdated_image(world))
+    world.a.meet(world.b)
+    assert (world.doubts(), world.forks()) == ({"a": ["b"]}, {})
+
+
+def test_votes_without_a_restore_are_no_fork(world: World) -> None:
+    for node in [*world.nodes.values()] * 2:
+        node.start()
+        node.vote()
+        for other in world.nodes.values():
+            if other is not node:
+                node.meet(other)
+        world.run(1, writing=True)
+    assert not world.forks()
+
+
+def test_a_vote_in_doubt_or_after_catching_up_is_no_fork(world: World) -> None:
+    world.a.restore(outdated_image(world))
+    world.a.peers.hello.is_copy = True
+    world.a.vote()
+    world.a.exchange.on_caught_up()
+    world.run(1)
+    world.a.start()
+    world.a.vote()
+    world.a.meet(world.b)
+    assert (world.doubts(), world.forks()) == ({"a": ["b"]}, {})
+
+
+def test_later_doubts_hide_no_fork_and_take_bounded_room(world: World) -> None:
+    fork(world)
+    for _ in range(FORK_PERIODS_MAX + 2):
+        world.a.exchange.on_caught_up()
+        world.run(0.5)
+        world.a.start()
+        world.a.vote()
+    assert len(counters.read(world.a.directory).forks.periods) == FORK_PERIODS_MAX
+    world.a.meet(world.b)
+    assert world.forks() == {"a": {"b"}}
+
+
+@pytest.mark.parametrize("has_met", [False, True])
+def test_a_node_learns_of_a_refetch_that_it_has_missed(world: World, has_met: bool) -> None:
+    fork(world)
+    if has_met:
+        world.a.meet(world.b)
+    world.b.refetch()
+    world.b.meet(world.c)
+    for _ in range(2):
+        world.b.start()
+        world.a.start()
+        world.a.meet(world.b)
+        assert not world.forks()
+
+
+def test_an_earlier_refetch_hides_no_fork(world: World) -> None:
+    world.b.refetch()
+    world.a.meet(world.b)
+    fork(world)
+    world.b.start()
+    world.a.meet(world.b)
+    assert world.forks() == {"a": {"b"}}
+
+
+@pytest.mark.parametrize("how", ["own refetch", "refetch on 0.14.0", "new disk", "removal"])
+def test_a_fork_ends_when_one_history_is_gone(world: World, how: str) -> None:
+    fork(world)
+    world.a.meet(world.b)
+    if how == "own refetch":
+        world.a.refetch()
+    elif how == "refetch on 0.14.0":
+        world.b.disk.state = disks.REFETCHING
+    elif how == "new disk":
+        world.b.start()
+        Node(world, "b", b"x")
+    if how == "removal":
+        world.a.peers.names = ["c"]
+    else:
+        world.a.meet(world.nodes["b"])
+    assert not world.forks()
+
+
+def test_a_volume_that_is_not_mounted_ends_no_fork(world: World) -> None:
+    fork(world)
+    world.a.meet(world.b)
+    world.b.start()
+    empty = Node(world, "b", b"x")
+    empty.disk.state = disks.LOST
+    world.a.meet(empty)
+    assert world.forks() == {"a": {"b"}}
+
+
+def test_an_upgrade_is_no_refetch(world: World) -> None:
+    fork(world)
+    saved = counters.read(world.b.directory)
+    counters.write(world.b.directory, CounterRecord(own=saved.own, heard=saved.heard))
+    world.b.disk.refetch.incarnation = 3
+    world.b.start()
+    world.a.meet(world.b)
+    assert world.forks() == {"a": {"b"}}
+
+
+@pytest.mark.parametrize("stored", [STORED, STORED_WITH_FORKS])
+def test_the_stored_format_opens_and_is_written(tmp_path: Path, stored: Path) -> None:
+    shutil.copy(stored, tmp_path / counters.FILE_NAME)
     heard = {"n2": Heard("ab" * 16, 1_799_000_000_250)}
-    record = CounterRecord(own={"n2": 1_799_000_000_000}, heard=heard, floor=7)
-    assert counters.read(tmp_path) == record
+    forks = ForkRecord(((0, 1_798_000_000_000),), ("n2",), 1, ("n3",))
+    record = CounterRecord(1, {"n2": 1_799_000_000_000}, heard, 7, forks)
+    assert counters.read(tmp_path) == (replace(record, forks=None) if stored == STORED else record)
     counters.write(tmp_path, record)
-    assert (tmp_path / counters.FILE_NAME).read_bytes() == STORED.read_bytes()
+    assert (tmp_path / counters.FILE_NAME).read_bytes() == STORED_WITH_FORKS.read_bytes()

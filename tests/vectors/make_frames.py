@@ -278,10 +278,19 @@ def main() -> None:
             ),
             "again": sealed(HELLO, msgpack([*hello, bytes(range(16)), about, None])),
         },
+        {
+            # As 0.14.0 says it.
+            **other(
+                *("hello with counters", HELLO),
+                [*hello, "AAECAwQFBgcICQoLDA0ODw==", about, [*counters, False]],
+                [*hello, bytes(range(16)), about, counters],
+            ),
+            "again": sealed(HELLO, msgpack([*hello, bytes(range(16)), about, [*counters, False]])),
+        },
         other(
-            *("hello with counters", HELLO),
-            [*hello, "AAECAwQFBgcICQoLDA0ODw==", about, counters],
-            [*hello, bytes(range(16)), about, counters],
+            *("hello after a refetch", HELLO),
+            [*hello, "AAECAwQFBgcICQoLDA0ODw==", about, [*counters, True]],
+            [*hello, bytes(range(16)), about, [*counters, True]],
         ),
         other("ping", PING, [300, False], [300, False]),
         other("ping of one that stops", PING, [0, True], [0, True]),

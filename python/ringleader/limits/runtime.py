@@ -214,6 +214,8 @@ IDLE_AFTER_S: Final = 1.0
 #: writes of their file, so that the counters of many peers share one.
 COUNTER_PERIOD_S: Final = 1.0
 COUNTER_SAVE_PAUSE_S: Final = 0.2
+#: The periods between two doubts of which a node remembers its last vote.
+FORK_PERIODS_MAX: Final = 8
 #: With more shards awake, a node takes every tick. A sleeping node examines them after each input.
 SLEEP_AWAKE_SHARDS_MAX: Final = 16
 CLAIM_PERIOD_S: Final = 0.25

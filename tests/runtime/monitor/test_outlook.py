@@ -10,6 +10,7 @@ from support.statuses import merge_statuses
 from ringleader.cli.cluster.status import show
 from ringleader.limits import CELL_GROUP
 from ringleader.node.console import overview
+from ringleader.runtime import forks
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir.identity import qualified_name
@@ -152,6 +153,13 @@ def test_an_older_copy_does_not_count_as_having_the_data():
     copy = NodeState(is_copy=True)
     assert assess(THREE, "c", b=copy)["safe"].endswith("as long as the data on c is intact")
     assert not assess(THREE, "c", a=copy, b=copy)["safe"]
+
+
+def test_a_fork_fails_the_status_and_no_probe_and_nothing_is_called_safe():
+    forked = NodeState(history_problem=forks.explain(["c"], CONFIG))
+    (problem,) = verdict.node_problems(forked, {})
+    assert problem.severity == verdict.Severity.CLUSTER
+    assert not assess(THREE, "c", b=forked)["safe"]
 
 
 @pytest.mark.parametrize(("down", "words"), [("", ""), ("c", "as long as the data on c, d is")])

@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 from sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from sim.scenarios.cluster.founding import Founding, OldDirectories
-from sim.scenarios.cluster.images import AllImages, OneImage
+from sim.scenarios.cluster.images import AllImages, LateWitness, LateWitnessOfFive, OneImage
 from sim.scenarios.cluster.links import BrokenLinks
 from sim.scenarios.cluster.moves import HungDisk
 from support.injection import Changes, patched
@@ -390,13 +390,19 @@ MUTANTS = {
         "20", LocalReplicas.take_over, "it in reports and reports[it].saved >= epoch", "True",
         "none", LostMajority),
     "only-inodes-show-an-image": Mutant(
-        "15", CounterExchange.on_hello, "if is_mine and ", "if False and ", "none", OneImage),
+        "15", CounterExchange.on_hello, "= is_mine and ", "= False and ", "none", OneImage),
     "a-counter-rises-only-on-connecting": Mutant(
         "15 25", CounterExchange.poll, " or (is_due and risen_at != batch_count)", "", "none",
         OneImage),
     "an-image-adopts-no-number": Mutant(
         "12", CounterExchange._adopt, "if self._on_behind(peer):", "if not self._on_behind(peer):",
         "none", AllImages),
+    "a-vote-is-not-recorded": Mutant(
+        "26", CounterExchange._note_vote, "if not self._watches_votes or ", "if True or ", "none",
+        LateWitness),
+    "a-missed-refetch-leaves-its-alarm": Mutant(
+        "26", CounterExchange._compare_histories, "theirs.has_refetched or ", "", "none",
+        LateWitnessOfFive),
     "shards-start-before-the-first-map": Mutant(
         "20", LocalReplicas._begin, "if is_early or ", "if ", "none", Founding()),
     "a-new-node-records-disks": Mutant(

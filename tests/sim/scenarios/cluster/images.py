@@ -18,10 +18,12 @@ _LONG_US = 3600 * SECOND
 
 
 class _Restores(Disaster):
-    """The steps that the stories of three restored nodes share."""
+    """The steps that the stories of restored nodes share."""
+
+    node_count = 3
 
     def __init__(self, settings: Settings) -> None:
-        super().__init__(replace(settings, nodes=3))
+        super().__init__(replace(settings, nodes=self.node_count))
 
     def write_for(self, duration_us: int) -> None:
         """Have clients write to random running nodes."""
@@ -61,6 +63,20 @@ class _Restores(Disaster):
         image.revert()
         for record in self.checker.groups.values():
             record.rolled_back.add(image.node.id)
+
+    def go_back(self, images: Iterable[Image]) -> None:
+        """Put the disks of stopped nodes back, with which the whole cluster goes back in time."""
+        for image in images:
+            self.restore(image)
+        for record in self.checker.groups.values():
+            record.commit = 0
+            record.leaders.clear()
+
+    def forks(self) -> Iterator[str]:
+        """Yield a sentence about each running node that reports a fork."""
+        for node in self.site.running():
+            if peers := node.process.runtime.forked_peers:
+                yield f"{node.id} reports a fork from {sorted(peers)}"
 
     def doubted(self) -> list[Computer]:
         """Return the running nodes whose vote counts only in a unanimous election."""
@@ -120,6 +136,8 @@ class OneImage(_Restores):
                 self.checker.violate(15, f"{write} is lost: {read}")
         if self.doubted() != [restored]:
             self.checker.violate(25, f"{restored.id} has met {witness.id} unnoticed")
+        for words in self.forks():
+            self.checker.violate(26, f"no vote of the image has counted, but {words}")
 
 
 class AllImages(_Restores):
@@ -133,11 +151,7 @@ class AllImages(_Restores):
             images.append(Image(node))
         self.write_for(SECOND)
         self.stop(*nodes)
-        for image in images:
-            self.restore(image)
-        for record in self.checker.groups.values():  # the cluster as a whole goes back in time
-            record.commit = 0
-            record.leaders.clear()
+        self.go_back(images)
         gone = random.sample(nodes, random.randrange(2))
         running = [node for node in nodes if node not in gone]
         self.start(running)
@@ -167,3 +181,119 @@ class AllImages(_Restores):
         """Leave out the check of the clients' history, because a restore gives writes up."""
         self.settle()
         self.accident([*self.site.nodes.values()])
+
+
+class LateWitness(_Restores):
+    """All nodes but one are restored from the same moment, and serve before that one starts."""
+
+    def play(self) -> None:
+        """Leave out the check of the clients' history, because a restore gives writes up."""
+        self.settle()
+        self.accident([*self.site.nodes.values()])
+
+    def accident(self, nodes: list[Computer]) -> None:
+        """Check that the fork is reported, also after restarts, until the late node refetches."""
+        late = self.fork(nodes)
+        for record in self.checker.groups.values():
+            record.rolled_back.add(late.id)
+        self.start([late])
+        self.wait(lambda: (f"{late.id} is down" for _ in range(not late.is_serving)))
+        self.pass_elections(4)
+        self.write_for(SECOND)
+        self._check_report(late)
+        self.stop(*(restarted := self.random.sample(nodes, self.random.randint(1, len(nodes)))))
+        self.start(restarted)
+        self._check_report(late)
+        self._refetch(late, [node for node in nodes if node is not late])
+        self.pass_elections(4)
+        for words in self.forks():
+            self.checker.violate(26, f"{late.id} has refetched, but {words}")
+        for node in nodes:
+            self.acknowledged(node)
+        self.clock.run(self.clock.now_us + 2 * SECOND)
+        self.wait(self.health.problems)
+        ending.values(self.site)
+
+    def fork(self, nodes: list[Computer]) -> Computer:
+        """Let the running nodes serve without a stopped one of another history, and return that."""
+        late, *restored = self.random.sample(nodes, len(nodes))
+        self.stop(*nodes)
+        images = [Image(node) for node in restored]
+        self.serve(nodes)
+        self.stop(*nodes)
+        self.go_back(images)
+        self.serve(restored)
+        if self.random.randrange(2):
+            self.stop(*restored)
+            self.serve(restored)
+        return late
+
+    def serve(self, nodes: list[Computer]) -> None:
+        """Start these nodes, and write until they have heard each other's counters."""
+        self.start(nodes)
+        for node in nodes:
+            self.acknowledged(node)
+        self.write_for(self.random.randrange(SECOND))
+        self.clock.run(self.clock.now_us + 2 * SECOND)
+
+    def _check_report(self, late: Computer) -> None:
+        """Compare the replicas, and check that the status of each node names the fork."""
+        self.clock.run(self.clock.now_us + 5 * SECOND + 4 * self.site.election_us)
+        if any(ending.differing(self.site)):
+            self.checker.coverage["replicas that differ"] += 1
+        for node in self.site.nodes.values():
+            problems = node.process.agent.status().problems
+            if not any("may differ" in it and late.id in it for it in problems):
+                self.checker.violate(26, f"the status at {node.id} names no fork: {problems}")
+
+    def _refetch(self, late: Computer, others: list[Computer]) -> None:
+        """Start the late node with --refetch, while another is down if the groups can spare it."""
+        shards = self.checker.map.groups.values()
+        shared = {
+            name for it in shards if late.id in it.nodes and len(it.nodes) < 5 for name in it.nodes
+        }
+        away = [
+            node for node in others if node.id not in shared and node.process.runtime.forked_peers
+        ][:1]
+        self.stop(late, *away)
+        late.forget()
+        late.refetches = True
+        self.start([late])
+        self.wait(lambda: (f"{late.id} refetches" for _ in range(not _has_refetched(late))))
+        self.checker.coverage["nodes that miss a refetch"] += len(away)
+        if self.random.randrange(2):
+            self.clock.run(self.clock.now_us + SECOND)
+            self.stop(late)
+            self.start([late])
+        self.start(away)
+        self.wait(self.unfinished)
+
+
+def _has_refetched(node: Computer) -> bool:
+    return node.is_serving and not node.refetches and not node.process.runtime.waiting
+
+
+class LateWitnessOfFive(LateWitness):
+    """With five nodes, one can be down while the late one refetches."""
+
+    node_count = 5
+
+
+class UndoneRestore(LateWitness):
+    """Two nodes are restored by mistake, and serve. One gets its latest disk back, and serves with
+    the third. The other starts last, with the mistaken history."""
+
+    def fork(self, nodes: list[Computer]) -> Computer:
+        """Restore two nodes, and undo that for one."""
+        mistaken, undone, intact = self.random.sample(nodes, 3)
+        self.stop(*nodes)
+        images = [Image(mistaken), Image(undone)]
+        self.serve(nodes)
+        self.stop(*nodes)
+        latest = Image(undone)
+        self.go_back(images)
+        self.serve([mistaken, undone])
+        self.stop(mistaken, undone)
+        self.go_back([latest])
+        self.serve([undone, intact])
+        return mistaken

@@ -16,6 +16,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a failed disk or replica. Restart it. If it fails again, its log names the cause: mend that, or refetch its data."
 
+      - alert: RingleaderReplicasMayDiffer
+        expr: ringleader_replicas_may_differ == 1
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has gone on from an older image of its disk, so replicas may differ. `ringleader status` says what to do."
+
       - alert: RingleaderSnapshotsFail
         expr: increase(ringleader_wal_failed_snapshots_total[2m]) > 0
         for: 3m
