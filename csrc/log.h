@@ -236,4 +236,11 @@ void rl_put_spans(uint8_t *out, size_t bytes, uint64_t position, const rl_span *
 /* The same for joined payloads. */
 void rl_put_joined(uint8_t *out, uint64_t position, const rl_joined *joined, uint64_t *ends);
 
+/* These two read the columns of `count` entries, which are little-endian if they are a block's. */
+size_t rl_count_commands(const uint8_t *terms, size_t count, int is_block);
+/* Write where each of the `commands` would begin and the last would end, if they were joined, and
+ * return that end.  The first entry begins at `start`. */
+size_t rl_command_offsets(const uint8_t *terms, const uint8_t *ends, size_t count, size_t commands,
+                          int is_block, uint64_t start, int64_t *offsets);
+
 #endif

@@ -109,3 +109,8 @@ cdef extern from "log.h" nogil:
     void rl_put_joined(
         uint8_t *out, uint64_t position, const rl_joined *joined, uint64_t *ends
     ) noexcept
+    size_t rl_count_commands(const uint8_t *terms, size_t count, bint is_block) noexcept
+    size_t rl_command_offsets(
+        const uint8_t *terms, const uint8_t *ends, size_t count, size_t commands, bint is_block,
+        uint64_t start, int64_t *offsets
+    ) noexcept
