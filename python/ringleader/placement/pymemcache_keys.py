@@ -41,8 +41,7 @@ class PymemcacheKeys(kernels.digests.AsciiKeys, IntKeys):
             return bytes([ord(letter) & 255 for letter in key])
         return repr(key_bytes(key))
 
-    def leaves(self, keys: list[Key] | tuple[Key, ...]) -> bool:
-        return kernels.digests.are_ascii(keys)
+    leaves = staticmethod(kernels.digests.are_ascii)
 
     def column(self, keys: KeyColumn) -> KeyColumn:
         if not self.replaces_all:
