@@ -8,6 +8,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from itertools import chain, islice
 from typing import Any
 
 import pytest
@@ -139,7 +140,7 @@ def test_a_log_stays_whole_whatever_its_threads_call() -> None:
 
     def append() -> None:
         log.compact(max(log.last - 50, 0))
-        log.append(1, [payload] * 3)
+        log.append(1, [payload] * 300)
         log.append_block(Block.pack(log.last + 1, 1, [payload]))
         log.try_append(last := log.last, 1, Block.pack(last + 1, 1, [payload]))
 
@@ -169,10 +170,10 @@ def test_a_log_stays_whole_whatever_its_threads_call() -> None:
 @compiled
 def test_threads_that_share_a_loop_over_a_log_get_each_entry_once() -> None:
     log, seen = Log(), []
-    log.append(1, [b"x"] * (2 * ROUNDS))
+    log.append(1, [b"x"] * (40 * ROUNDS))
     loop = iter(log)
-    race(*[lambda: seen.append(next(loop))] * 2)
-    assert sorted(seen) == list(log)
+    race(*[lambda: seen.append(list(islice(loop, 20)))] * 2)
+    assert sorted(chain(*seen)) == list(log)
 
 
 @compiled
