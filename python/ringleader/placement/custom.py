@@ -10,6 +10,7 @@ and hashes are converted to places that give its answers (docs/formats/placement
 """
 
 import operator
+import struct
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import pairwise
@@ -349,8 +350,7 @@ class CustomRing(PointRing):
         body.nodes(nodes)
         _write_numbers(body, cast("list[int]", list(self._points)))
         positions = {node.name: position for position, node in enumerate(nodes)}
-        owners = map(positions.__getitem__, self._points.values())
-        body.array(np.fromiter(owners, np.uint32, len(self._points)))
+        body.put(f"{len(self._points)}I", *map(positions.__getitem__, self._points.values()))
         return saved.frame(KIND, body)
 
     @classmethod
@@ -475,13 +475,17 @@ def _check_distinct(tokens: Sequence[int], places: Sequence[int], digest: Digest
 
 
 def _write_numbers(body: saved.Writer, numbers: Sequence[int]) -> None:
-    width = max(max(numbers, default=0), -min(numbers, default=0)).bit_length() // 8 + 1
-    body.put("IH", len(numbers), width)
+    """The numbers ascend."""
+    width = (
+        max((number.bit_length() for number in (*numbers[:1], *numbers[-1:])), default=0) // 8 + 1
+    )
     if width > 8:
-        body.data += b"".join([number.to_bytes(width, "little", signed=True) for number in numbers])
+        data = b"".join([number.to_bytes(width, "little", signed=True) for number in numbers])
     else:
-        words = np.fromiter(numbers, "<i8", len(numbers))
-        body.data += words.view(np.uint8).reshape(-1, 8)[:, :width].tobytes()
+        words = np.frombuffer(struct.pack(f"<{len(numbers)}q", *numbers), np.uint8)
+        data = words.reshape(-1, 8)[:, :width].tobytes()
+    body.put("IH", len(numbers), width)
+    body.data += data
 
 
 def _read_numbers(reader: saved.Reader) -> list[int]:
