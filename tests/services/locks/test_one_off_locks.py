@@ -2,7 +2,7 @@
 
 import pytest
 from services.locks import frames as f
-from services.locks.lone import Client, Lone
+from services.locks.lone import Lone
 
 pytestmark = pytest.mark.soak
 
@@ -15,8 +15,10 @@ LOCKS_PER_TURN = 500
     [(1, 1), (2, 1), (2, 1000)],
     ids=["once", "twice", "twice-under-many-parents"],
 )
-def test_a_million_locks_fit(lone: Lone, ann: Client, times: int, parents: int) -> None:
+def test_a_million_locks_fit(times: int, parents: int) -> None:
     """One parent runs short of room for names, and many let the cell run short of znodes."""
+    lone = Lone()  # the fixture would replay the whole log
+    ann = lone.connect()
     ann.do(*(f.create(f"/{number}") for number in range(parents)))
     tree, most_znodes, most_bytes = lone.machine.tree, 0, 0
     for first in range(0, 1_000_000, LOCKS_PER_TURN):
