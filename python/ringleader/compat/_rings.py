@@ -125,7 +125,8 @@ class DropIn(Adapter):
     def _ringleader_weights(self) -> Mapping[Hashable, float]:
         # Points, not settings, say what a node gets: a ring may keep some after a change.
         state = self._ringleader_state
-        return dict.fromkeys(state.nodes, 0) | state.points.counts()
+        counts: dict[Hashable, int] = state.points.counts()
+        return dict.fromkeys(state.nodes, 0) | counts
 
     def __reduce__(self) -> tuple[Any, ...]:
         return vars(copyreg)["__newobj__"], (type(self),), self.__getstate__()

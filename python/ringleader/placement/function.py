@@ -203,8 +203,9 @@ class FunctionLocator:
 
     def _owners(self, members: _Members, keys: Iterable[object]) -> list[int]:
         function, positions = self._function, members.positions
-        if is_adapted := type(function) is _Adapted:
-            function = cast("_Adapted", function).adapter._ringleader_owner()
+        is_adapted = isinstance(function, _Adapted)
+        if isinstance(function, _Adapted):
+            function = function.adapter._ringleader_owner()
         found: list[int] = []
         for key in keys:
             if key is None:
