@@ -4,16 +4,17 @@ import pytest
 from services.locks import frames as f
 from services.locks.lone import Lone
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.search
 
 #: With a turn each eighth of a second, these are 4,000 locks a second.
 LOCKS_PER_TURN = 500
 
 
+@pytest.mark.soak("twice")
 @pytest.mark.parametrize(
     ("times", "parents"),
     [(1, 1), (2, 1), (2, 1000)],
-    ids=["once", "twice", "twice-under-many-parents"],
+    ids=["once", "twice", "many_parents"],
 )
 def test_a_million_locks_fit(times: int, parents: int) -> None:
     """One parent runs short of room for names, and many let the cell run short of znodes."""
