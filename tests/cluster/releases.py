@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from cluster.processes import ROOT
 
-#: Release 0.13.0. Its nodes, members and workers run beside those of today.
-LAST = "d71c3954"
+#: Release 0.14.0. Its nodes, members and workers run beside those of today.
+LAST = "6095dd46"
 
 
 def unpack(archive: bytes, folder: Path) -> None:
