@@ -235,3 +235,13 @@ def test_bounded_keys_hold_any_object_that_a_function_takes() -> None:
             held.acquire(None)
     with pytest.raises(errors.KeyTypeError):
         BoundedKeys(HashRing(NAMES)).acquire(keys[0])
+
+
+def test_the_owner_is_the_first_node_that_a_subclass_gives():
+    class Caseless(FunctionLocator):
+        def get_nodes(self, key, n):
+            return super().get_nodes(key.lower(), n)
+
+    locator = Caseless(modulo, NAMES)
+    for key in TEXTS:
+        assert locator[key.upper()] == locator.get_node(key.upper()) == NAMES[modulo(key)]

@@ -231,6 +231,8 @@ class FunctionLocator:
 
     def __getitem__(self, key: object) -> str:
         """The name of the node that owns `key`."""
+        if type(self) is not FunctionLocator:  # a subclass may override `get_nodes`
+            return self.get_nodes(key, 1)[0]
         members = self._now()
         if type(answer := self._answer(members, key)) is str and answer in members.positions:
             return answer
