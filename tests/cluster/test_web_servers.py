@@ -160,6 +160,26 @@ def test_uwsgi_replaces_workers_while_a_thread_has_the_gil(tmp_path, connect):
                 os.kill(int(pid), signal.SIGKILL)
 
 
+MOUNTED = """
+from ringleader import locks
+
+cell = locks.connect({hosts!r})
+
+def application(environment, start):
+    with locks.connect({hosts!r}) as own, own.lock("/job") as held:
+        start("200 OK", [])
+        return [str(bool(held)).encode()]
+"""
+
+
+@pytest.mark.ci
+def test_uwsgi_serves_a_second_app_in_another_interpreter(tmp_path):
+    with cell_of(tmp_path / "cell", 1) as hosts:
+        (tmp_path / "shop.py").write_text(MOUNTED.format(hosts=ready(hosts)), "utf-8")
+        with serving([*UWSGI, "--master", "--mount=/second=shop.py"], tmp_path) as ask:
+            assert wait_until(ask, "a worker answers", 30) == ["True"]
+
+
 @pytest.mark.ci
 def test_a_client_of_replicated_objects_goes_on_under_uwsgi(tmp_path, monkeypatch):
     """The application has also replaced our hook between two of its imports."""
