@@ -247,6 +247,17 @@ def test_moves_splits_and_nodes_come_from_the_map() -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("numbers", "text"),
+    [([3], "Database 3 was created"), ([10, 2, 1], "Databases 1, 2, 10 were created")],
+)
+def test_new_databases_share_a_sentence(numbers: list[int], text: str) -> None:
+    log = EventLog("a")
+    for number in numbers:
+        log.add("database", group=f"database {number}")
+    assert texts(a=list(log)) == [text]
+
+
 def test_round_trips_are_medians_of_open_connections() -> None:
     def status(**times: float) -> Any:
         return {"peers": {n: {"rtt_ms": ms, "connected": ms < 99} for n, ms in times.items()}}
