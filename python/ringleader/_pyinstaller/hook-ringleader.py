@@ -10,8 +10,8 @@ from ringleader import kernels
 
 #: What the kernels in pyx/ import from outside the package.
 IMPORTED_BY_KERNELS = [
-    *("collections", "collections.abc", "errno", "functools", "itertools", "numbers", "numpy"),
-    *("numpy.ma", "operator", "os", "random", "sys", "threading", "types"),
+    *("_collections", "collections", "collections.abc", "errno", "functools", "itertools"),
+    *("numbers", "numpy", "numpy.ma", "operator", "os", "random", "sys", "threading", "types"),
 ]
 
 hiddenimports = [

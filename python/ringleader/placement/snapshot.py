@@ -11,6 +11,7 @@ from functools import partial
 from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import NodeTypeError
+from ringleader.placement.tables import Placer
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     from ringleader.placement import foreign, owners
     from ringleader.placement.foreign import IntKeys
     from ringleader.placement.signatures import Direct
-    from ringleader.placement.tables import Placer
 
     type State = kernels.placer.State
     type Watcher = kernels.snapshot.Watcher
