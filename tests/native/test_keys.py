@@ -8,6 +8,7 @@ import re
 import struct
 import sys
 import sysconfig
+import uuid
 import weakref
 from collections.abc import Callable, Iterable
 from types import ModuleType
@@ -407,6 +408,7 @@ NO_KEYS: list[tuple[Any, type[Exception], str]] = [
     (True, KeyTypeError, "is bool, .*; convert it to the one you mean$"),
     (1.0, KeyTypeError, "is float, .*; convert it to the one you mean$"),
     (np.float64(1), KeyTypeError, "is float64, .*; convert it to the one you mean$"),
+    (uuid.UUID(int=7), KeyTypeError, r"is UUID, .*str\(key\) or key\.bytes"),
     (np.bool_(True), KeyTypeError, "is bool"),
     (np.datetime64("2020-01-01"), KeyTypeError, "is datetime64"),
     (decimal.Decimal(1), KeyTypeError, "is Decimal"),

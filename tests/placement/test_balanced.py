@@ -566,6 +566,11 @@ def test_settings_that_make_no_sense(settings: Any, error: type[Exception]) -> N
         HashRing(["a"], **settings)
 
 
+def test_a_number_of_replicas_is_pointed_to_vnodes() -> None:
+    with pytest.raises(errors.PolicyTypeError, match="vnodes"):
+        HashRing(["a"], replicas=100)
+
+
 def test_refusals_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     ring = balanced(names(5), vnodes=4)
     data = ring.to_bytes()
