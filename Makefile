@@ -52,20 +52,22 @@ DEMO_BUILT := $(or $(wildcard $(BUILT)),$(VENV)/.kernels)
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 # The results of the soak so far, which outlast this clone. A new version begins without any.
 PROGRESS ?= $(or $(XDG_STATE_HOME),$(HOME)/.local/state)/ringleader-soak/$(VERSION).jsonl
+# The benchmarks have an environment of their own, because numba often needs an older NumPy than
+# the tests. Both environments load the same build, which runs with every NumPy that we support.
 BENCH   := .venv-bench
-BENCH_READY := $(BENCH)/.ready
-# Only these runs of the benchmarks get an environment of their own, which has all peers.
+# Only these runs of the benchmarks need all peers.
 ALL_PEERS ?= $(filter --all --page --only --only=% --small,$(ARGS))
 
 # Python compiles the modules that it imports, which are a small part of those installed.
-INSTALL := $(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile
+PIP     := -m pip install --quiet --disable-pip-version-check --no-compile
+INSTALL := $(VENV)/bin/python $(PIP)
 # An editable install that compiles nothing: pip would compile from scratch each time.
 EDITABLE := RINGLEADER_BUILD=skip $(INSTALL) --no-build-isolation --editable
 PYTEST   = $(VENV)/bin/python -m pytest -q -n $(WORKERS) --dist loadfile --no-loadscope-reorder
 # Packages are downloaded while the extensions compile.
 SET_UP  := $(MAKE) --no-print-directory --silent -j2
 
-.PHONY: help build demo test soak soak-set-up search model kazoo bench page page-set-up compared docs lint clean
+.PHONY: help build demo test soak soak-set-up search model kazoo bench bench-set-up page page-set-up compared docs lint clean
 
 help:
 	@sed -n '/^$$/q; s/^# \{0,1\}//p' Makefile
@@ -102,24 +104,23 @@ kazoo: build
 	$(INSTALL) --group kazoo
 	PYTHONPATH=tests $(VENV)/bin/python -m cluster.kazoo_suite $(ARGS)
 
-ifeq ($(ALL_PEERS),)
-bench: $(TOOLS)
-	@+$(SET_UP) $(BUILT) $(VENV)/.bench
-	@$(VENV)/bin/python -m bench $(ARGS)
-else
-bench: $(BENCH_READY)
+bench: bench-set-up
 	@$(BENCH)/bin/python -m bench $(ARGS)
-endif
+
+bench-set-up: $(TOOLS)
+	@+$(SET_UP) $(BUILT) $(BENCH)/$(if $(ALL_PEERS),.all-peers,.headlines)
 
 # It measures only what this commit still lacks.
 page: page-set-up
 	$(BENCH)/bin/python -m bench --page --resume $(ARGS)
 	$(BENCH)/bin/python -m bench.page
 
-page-set-up: $(BENCH_READY) $(BENCH)/.threads
+page-set-up: $(TOOLS)
+	@+$(SET_UP) $(BUILT) $(BENCH)/.all-peers
+	@+$(SET_UP) $(BENCH)/.threads
 	@.ci/frameworks --install
 
-$(BENCH)/.threads: $(BENCH_READY)
+$(BENCH)/.threads: $(SOURCES) $(shell find python -name '*.py')
 	.ci/platforms --threads
 	@touch $@
 
@@ -167,20 +168,18 @@ $(VENV)/.test: $(TOOLS)
 	@RINGLEADER_PURE=1 $(VENV)/bin/python -m pytest --collect-only >/dev/null 2>&1 || true
 	@touch $@
 
-$(VENV)/.bench: $(TOOLS)
-	@echo "Installing pytest-benchmark and the peers of the headlines."
-	@$(EDITABLE) ".[node]" --group bench
-	@# numba must not replace the NumPy with which the extensions are being compiled.
-	@$(INSTALL) --only-binary :all: "numba>=0.61" \
-		"numpy==$$($(VENV)/bin/python -c 'import numpy; print(numpy.__version__)')" \
-		|| echo "numba cannot be installed beside this NumPy. The headlines run without it."
+$(BENCH)/.headlines: $(TOOLS)
+	@echo "Setting up $(BENCH) with the peers of the headlines."
+	@test -x $(BENCH)/bin/pip || $(VENV)/bin/python -m venv $(BENCH)
+	@$(BENCH)/bin/python $(PIP) --upgrade "pip>=25.1"
+	@$(BENCH)/bin/python $(PIP) --group build --group bench
+	@RINGLEADER_BUILD=skip $(BENCH)/bin/python $(PIP) --no-build-isolation --editable ".[node]" --group bench
 	@touch $@
 
-$(BENCH_READY): $(SOURCES) $(shell find python -name '*.py') pyproject.toml bench/requirements.txt
-	@echo "Setting up $(BENCH) with all peers and a build of its own. This takes several minutes."
-	@test -x $(BENCH)/bin/python || $(PYTHON) -m venv $(BENCH)
-	$(BENCH)/bin/python -m pip install --quiet --upgrade "pip>=25.1"
-	$(BENCH)/bin/python -m pip install --quiet ".[all]" -r bench/requirements.txt
+$(BENCH)/.all-peers: $(BENCH)/.headlines bench/requirements.txt
+	@echo "Installing all other peers."
+	@RINGLEADER_BUILD=skip $(BENCH)/bin/python $(PIP) --no-build-isolation --editable ".[all]" \
+		-r bench/requirements.txt
 	@touch $@
 
 clean:
