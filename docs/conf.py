@@ -19,8 +19,12 @@ myst_heading_anchors = 4  # methods and subcommands have headings of the fourth 
 def add_toctrees(app, name, source):
     """Make the sidebar from the links of the indexes, which also read well on GitHub."""
     if name == "index":
-        for section in source[0].split("\n## ")[1:]:
-            caption = section.partition("\n")[0]
+        for section in re.split(r"\n(?=###? )", source[0])[1:]:
+            marks, _, caption = section.partition("\n")[0].partition(" ")
+            if marks == "##":
+                half = caption
+            else:
+                caption = f"{half} · {caption}"
             pages = "\n".join(re.findall(r"^- \[.*?\]\((\S+)\.md\)", section, re.MULTILINE))
             if pages:
                 source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n{pages}\n```\n"

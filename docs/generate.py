@@ -29,6 +29,7 @@ PARTS: dict[str, dict[str, Callable[[], str]]] = {
     "reference/commands.md": commands.PARTS,
     "reference/environment.md": settings.ENVIRONMENT,
     "reference/metrics.md": {"metrics": metrics},
+    "reference/placement.md": {"limits": lambda: limits.section(*limits.PLACEMENT)},
     "reference/driver.md": {"compared": compared},
     f"{CONSENSUS}/raft/README.md": {"roles": roles},
     f"{CONSENSUS}/paxos/README.md": {"roles": lambda: roles(paxos)},

@@ -213,7 +213,7 @@ def test_restart(record: Record, lineup: Lineup) -> None:
     )
     record("times", result.as_json(), result.seconds())
     used = loads.compare_times(
-        f"memory of a member after it, {RESTART_KEYS:,} keys of {KEY_BYTES + VALUE_BYTES} bytes",
+        f"memory of a restarted member, {RESTART_KEYS:,} keys of {KEY_BYTES + VALUE_BYTES} bytes",
         "x the data",
         [Times.of(store, memory[store]) for store in entered.present],
         entered.absent,

@@ -3,8 +3,8 @@
     sudo .ci/packages && .ci/frameworks --install
     sudo .venv/bin/python -m bench.failover [--client celery] [--fault silent] [--keep DIR]
 
-docs/performance.md has the method and the results. The exit status is 1 if a client of ringleader
-does not work again, or loses an acknowledged write. It needs Linux and root.
+docs/cluster-performance.md has the method and the results. The exit status is 1 if a client of
+ringleader does not work again, or loses an acknowledged write. It needs Linux and root.
 """
 
 import argparse

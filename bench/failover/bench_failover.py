@@ -1,6 +1,6 @@
 """How long real clients pause when their node or a link fails, beside Redis with Sentinel.
 
-Each case is one trial of trial.py. docs/performance.md has the method.
+Each case is one trial of trial.py. docs/cluster-performance.md has the method.
 """
 
 from pathlib import Path

@@ -1,1 +1,1 @@
-"""Turns the results of one run into docs/performance.md and the figures of the README."""
+"""Turns the results of one run into the performance pages and the figures of the README."""

@@ -1,4 +1,4 @@
-"""Write docs/performance.md, bench/RESULTS.md, its plot, and the README's figures and chart.
+"""Write both performance pages, bench/RESULTS.md, its plot, and the README's figures and chart.
 
 The run is all that was measured at the commit of the newest results, unless files are named.
 Nothing is written if that commit had changes. `make page` measures, and then runs this.
@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bench.page import blocks, chart, markers, paths, plot
-from bench.page.contents import CHART, HOT_PATHS, NEEDED, PAGE, PLOT, PLOT_SUITE, README, TABLES
+from bench.page.contents import CHART, CLUSTERS_PAGE, HOT_PATHS, NEEDED, PLOT, PLOT_SUITE, TABLES
 from bench.page.run import Refused, joined, of_newest_commit
 from bench.page.summary import Summary
 from bench.support.report import ROOT, load, results
@@ -27,19 +27,15 @@ def write(named: Sequence[Path], root: Path, is_partial: bool, only_hot_paths: b
     run = joined(files, is_partial=is_partial, needed=HOT_PATHS.cases if only_hot_paths else NEEDED)
     contents = {PLOT: plot.drawn(run)} if run.cases(PLOT_SUITE) else {}
     contents[CHART] = chart.drawn(blocks.rows_of(run, HOT_PATHS))
-    texts = {name: (root / name).read_text("utf-8") for name in (PAGE, TABLES, README)}
+    generated = paths.of_files(run)
     if only_hot_paths:
-        others = {name: markers.read(text) for name, text in texts.items()}
+        generated[TABLES] = markers.read((root / TABLES).read_text("utf-8")) | generated[TABLES]
     else:
-        summary = Summary(run)
-        others = {
-            PAGE: summary.of_page(),
-            TABLES: blocks.of_tables(run),
-            README: summary.of_readme(),
-        }
-    for name, own in paths.of_files(run).items():
+        generated[TABLES] |= blocks.of_tables(run)
+        generated[CLUSTERS_PAGE] = Summary(run).of_page()
+    for name, own in generated.items():
         try:
-            contents[name] = markers.rewrite(texts[name], others[name] | own).encode()
+            contents[name] = markers.rewrite((root / name).read_text("utf-8"), own).encode()
         except Refused as error:
             raise Refused(f"{name}: {error}") from None
     if not only_hot_paths:
@@ -63,7 +59,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except (Refused, OSError) as error:
         print(error, file=sys.stderr)
         return 1
-    print(f"{PAGE}, {TABLES} and {README} now show the run of commit {commit}.")
+    print(f"The pages now show the run of commit {commit}.")
     return 0
 
 

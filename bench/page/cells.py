@@ -12,8 +12,6 @@ from bench.support.report import figure
 TIMES = {NANOSECONDS: 1, "µs": 1e3, "ms": 1e6, "s": 1e9}
 #: A time says which of these it is for. For other operations, it is the time of the whole work.
 PARTS = {"key", "node", "point", "proposal", "voter", "entry", "message"}
-#: The words for the outcomes that are neither a lead nor a loss.
-UNDECIDED = {"tie": f"within {MARGIN - 1:.0%}", "noisy": "too noisy to tell"}
 
 
 def amount(row: Comparison, entry: Entry) -> str:
@@ -47,12 +45,21 @@ def size(row: Comparison, ratio: Ratio) -> str:
     return word if times == inf else f"{factor(times)} {word}"
 
 
+def _undecided(ratio: Ratio) -> str:
+    """Return the words for an outcome that is neither a lead nor a loss, or else nothing."""
+    if ratio.outcome != "tie":
+        return "too noisy to tell" * (ratio.outcome == "noisy")
+    if ratio.is_within_margin:
+        return f"within {MARGIN - 1:.0%}"
+    return "slightly ahead" if ratio.median > 1 else "slightly behind"
+
+
 def verdict(row: Comparison, other: Entry) -> str:
     """Return the outcome against another contestant, with the interval of its ratio."""
     ratio = row.ratio(other)
-    if ratio.outcome in UNDECIDED:
+    if words := _undecided(ratio):
         shown = ratio
-        text = UNDECIDED[ratio.outcome] + f": {factor(ratio.median)}" * (ratio.most < inf)
+        text = words + f": {factor(ratio.median)}" * (ratio.most < inf)
     else:
         shown, text = ratio if ratio.outcome == "lead" else ratio.inverse(), size(row, ratio)
     if ratio.rounds == 1:
@@ -66,8 +73,8 @@ def glance(row: Comparison, other: Entry) -> str:
     """Return the median ratio alone. Noise does not hide which side was ahead in it."""
     ratio = row.ratio(other)
     if ratio.outcome == "noisy":
-        return f"{UNDECIDED['noisy']} ({size(row, ratio)})"
-    return UNDECIDED.get(ratio.outcome) or size(row, ratio)
+        return f"{_undecided(ratio)} ({size(row, ratio)})"
+    return _undecided(ratio) or size(row, ratio)
 
 
 def named_in(contestant: str, names: Mapping[str, object]) -> list[re.Match[str]]:

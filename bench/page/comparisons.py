@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from bench.page.contents import ONLY_PEER, WITHOUT_SIMD, is_shown
 
-#: A lead or a loss is at least this factor in the median. A tie has its whole interval within it.
+#: A lead or a loss is at least this factor in the median.
 MARGIN = 1.05
 NANOSECONDS, RATE = "ns", "/s"
 
@@ -51,12 +51,17 @@ class Ratio:
     rounds: int
 
     @property
+    def is_within_margin(self) -> bool:
+        return self.least > 1 / MARGIN and self.most < MARGIN
+
+    @property
     def outcome(self) -> Outcome:
+        """A tie is within the margin, or has one side ahead throughout, but by less than that."""
         if self.least > 1 and self.median >= MARGIN:
             return "lead"
         if self.most < 1 and self.median <= 1 / MARGIN:
             return "loss"
-        return "tie" if self.least > 1 / MARGIN and self.most < MARGIN else "noisy"
+        return "tie" if self.is_within_margin or self.least > 1 or self.most < 1 else "noisy"
 
     def inverse(self) -> Ratio:
         turned = (quotient(1, each) for each in (self.median, self.most, self.least))

@@ -7,15 +7,16 @@ section, also give bench/RESULTS.md a heading and the two markers of the section
 from dataclasses import dataclass
 
 #: The files that are written from a run.
-WRITTEN = PAGE, TABLES, README, PLOT, CHART = (
+WRITTEN = PATHS_PAGE, TABLES, README, CLUSTERS_PAGE, PLOT, CHART = (
     "docs/performance.md",
     "bench/RESULTS.md",
     "README.md",
+    "docs/cluster-performance.md",
     "bench/lookups.svg",
     "docs/hot-paths.svg",
 )
 PLOT_SUITE = "curve"
-#: What the performance page shows in tables of their own.
+#: What the page of the clusters shows in tables of their own.
 JOBS_SUITE, PAUSES_SUITE, LATENCY_CASE = "jobs", "failover", "databases/latency[raft]"
 #: Contestants that the pages pick by their names.
 REFERENCE = "ringleader's Python reference"
@@ -38,7 +39,7 @@ class Section:
     lists_all: bool = False
 
 
-#: All three files show these in blocks of their own.
+#: Their page, the full tables and the README show these in blocks of their own.
 HOT_PATHS = Section(
     "Hot paths",
     (
@@ -82,18 +83,13 @@ PATHS_ON_PAGE = {
     "The log": ("log",),
     "While nodes are down": ("down",),
 }
-#: The README's words for some of them.
+#: The README's words for some of them. A plain `make bench` measures these, and those of the chart.
 PATHS_IN_README = {
     "scalar/subscript[arriving]": "Look up one text key, 100 nodes",
-    "text/list[users]": "Look up a list of `user:N`",
-    "text/column[users]": "Look up an Arrow column of `user:N`",
-    "text/column[uuids]": "Look up an Arrow column of UUIDs",
-    "custom/list[md5]": "Look up a list in a program's own ring, with MD5",
+    "text/list[users]": "Look up a list of `user:N`, 100 nodes",
     "lookup/array[1000]": "Look up an array of integers, 1,000 nodes",
-    "vnodes/build[1000]": "Place their virtual nodes",
-    "down/datacenter[100]": "One key's replicas while a datacenter is down",
-    "log/append_array[rows]": "Raft log: append an array",
-    "log/try_append[bytes-1024]": "Check, match and append a received block",
+    "down/datacenter[100]": "Find replicas while a datacenter is down",
+    "log/append_array[rows]": "Append an array to the Raft log",
 }
 #: The titles of the panels of the README's chart, and the libraries that it shows in each.
 PATHS_IN_CHART = {
@@ -106,7 +102,7 @@ PATHS_IN_CHART = {
 }
 KNOWN_LIBRARIES = ("fastring", "uhashring", "cassandra-driver")
 
-#: The performance page shows the rows of this section that have a peer.
+#: The page of the clusters shows the rows of this section that have a peer.
 RESERVATIONS = Section("Reservations and batches", ("inventory",))
 
 SECTIONS = (
@@ -247,7 +243,7 @@ WITHOUT_SIMD = ", without SIMD"
 
 @dataclass(frozen=True)
 class Headline:
-    """A row of docs/performance.md, which has the best peer and those of `peers`.
+    """A row of docs/cluster-performance.md, which has the best peer and those of `peers`.
 
     Attributes:
         key: that of one of the case's results, or one of its `VARIANTS`.
@@ -278,7 +274,7 @@ HEADLINE_ROWS = (
 
 @dataclass(frozen=True)
 class Contest:
-    """A cell of the README's comparison: the README's words for the work, and its row."""
+    """A cell of the comparison with each peer: short words for the work, and its row."""
 
     work: str
     case: str
@@ -287,7 +283,7 @@ class Contest:
 
 #: For each peer, the work in which ringleader has its main win, and that of its main loss.
 #: None stands for the jobs that are lost when a datacenter fails.
-PEERS_IN_README = {
+MAIN_CONTESTS = {
     "Valkey": (
         Contest("`SET` in pipelines", "cluster/load[set-pipelined]", "load"),
         Contest("Memory of an idle node", "cluster/idle_memory", "times"),

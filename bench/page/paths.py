@@ -4,9 +4,9 @@ from bench.page import blocks, cells
 from bench.page.comparisons import Comparison
 from bench.page.contents import (
     HOT_PATHS,
-    PAGE,
     PATHS_IN_README,
     PATHS_ON_PAGE,
+    PATHS_PAGE,
     README,
     REFERENCE,
     TABLES,
@@ -35,7 +35,7 @@ def of_files(run: Run) -> dict[str, dict[str, str]]:
     )
     files = {
         README: {HOT_PATHS.title: _of_readme(run, rows)},
-        PAGE: on_page,
+        PATHS_PAGE: on_page,
         TABLES: {HOT_PATHS.title: full},
     }
     return files if rows else {n: dict.fromkeys(it, blocks.NOT_MEASURED) for n, it in files.items()}

@@ -1,4 +1,4 @@
-"""The generated blocks of the performance page and of the README."""
+"""The generated blocks of the page of the clusters."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -19,9 +19,9 @@ from bench.page.contents import (
     HEADLINE_ROWS,
     JOBS_SUITE,
     LATENCY_CASE,
+    MAIN_CONTESTS,
     ONLY_IN_TABLES,
     PAUSES_SUITE,
-    PEERS_IN_README,
     RAFT_BROKER,
     RESERVATIONS,
     SECTIONS,
@@ -50,7 +50,7 @@ def _against(row: Comparison, peer: str) -> Comparison:
 
 
 class Summary:
-    """What the performance page shows of a run. The README repeats a part of it."""
+    """What the page of the clusters shows of a run."""
 
     def __init__(self, run: Run) -> None:
         self._run, self._versions = run, run.machine["peers"]
@@ -74,7 +74,7 @@ class Summary:
                 )
 
     def of_page(self) -> dict[str, str]:
-        """Return the blocks of docs/performance.md, by the names in their markers."""
+        """Return the blocks of docs/cluster-performance.md, by the names in their markers."""
         run, lines = self._run, []
         for row, more in self._headlines:
             lines.append(beside(row, row.best_peer, self._versions))
@@ -83,6 +83,7 @@ class Summary:
         reservations = [row for row in rows_of(run, RESERVATIONS) if row.best_peer]
         return {
             "Origin": paragraphs(origin(run), left_out(lacking)),
+            "Peers": self._peers(),
             "Headlines": table(PEER_HEAD, lines),
             RESERVATIONS.title: tables(RESERVATIONS, reservations, self._versions),
             "Losses": self._losses() or "ringleader lost none in this run.",
@@ -92,25 +93,16 @@ class Summary:
         }
 
     def _losses(self) -> str:
-        """Name the losses whose figures stand elsewhere on the page, and show all others."""
+        """Show the losses that no other table of the page has, and name those in a fault."""
         shown = [it for row, more in self._headlines for it in (row, *more)]
-        places = {
-            "Among the headline figures": [
-                f"{row.title}, to {row.best_peer.name.partition(',')[0]}"
-                for row in shown
-                if row.best_peer and row.outcome == "loss"
-            ],
-            "In the tables of faults, to Redis": [
-                title for title, outcome in self._cells if outcome == "loss"
-            ],
-        }
-        named = [f"- **{at}:** {'; '.join(titles)}." for at, titles in places.items() if titles]
+        lost = ", ".join(title for title, outcome in self._cells if outcome == "loss")
+        named = f"In the tables of faults, Redis does better for {lost}." if lost else ""
         others = [
             [section, *beside(row, row.best_peer, self._versions)]
             for section, row in self._rows
             if row.outcome == "loss" and row not in shown and section != RESERVATIONS.title
         ]
-        return paragraphs(table(("Subject", *PEER_HEAD), others), "\n".join(named))
+        return paragraphs(table(("Subject", *PEER_HEAD), others), named)
 
     def _latency(self) -> str:
         (case,) = self._run.cases(LATENCY_CASE)
@@ -124,14 +116,14 @@ class Summary:
         )
         return table(("Command", *(f"In `{dc}`" for dc in DCS)), rows)
 
-    def of_readme(self) -> dict[str, str]:
+    def _peers(self) -> str:
         lines = []
-        for peer, contests in PEERS_IN_README.items():
+        for peer, contests in MAIN_CONTESTS.items():
             win, loss = (
                 self._contest(peer, each) if each else self._jobs_lost() for each in contests
             )
             lines.append([peer, win, loss])
-        return {"Peers": table(("Beside", "Our main win", "Our main loss"), lines)}
+        return table(("Beside", "Our main win", "Our main loss"), lines)
 
     def _contest(self, peer: str, contest: Contest) -> str:
         """The cell says what the run has found, also if that is not the expected outcome."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from generators import markup, source
-from generators.public import ALL, INTRODUCTION, PAGES, Entry, Page
+from generators.public import ALL, INTRODUCTION, LOCATOR_ORDER, PAGES, Entry, Page
 from generators.signatures import signature
 from generators.source import Definition, Module
 
@@ -221,7 +221,9 @@ def _members(owner: Definition, entry: Entry) -> dict[str, Definition]:
         member = owner.as_checked(next((each for each in found if each.doc), found[0]))
         if name not in entry.without.split() and (entry.members != ALL or source.is_public(member)):
             members[name] = member
-    return members
+    if members.keys().isdisjoint(("get_node", "get_nodes")):
+        return members
+    return {name: members[name] for name in LOCATOR_ORDER if name in members} | members
 
 
 def _qualify(page: Page, items: list[Item]) -> None:

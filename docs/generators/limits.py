@@ -11,33 +11,36 @@ HEAD = """\
 <!-- Written by docs/generate.py; do not edit. -->
 
 This page lists the limits that no setting changes. The [cluster file](cluster-file.md#limits) has
-the others. `ringleader.limits` defines these values, and also the bounds of internal queues.
+the others, and placement has [its own](placement.md#fixed-limits). `ringleader.limits` defines
+these values, and also the bounds of internal queues.
 """
 
-#: For each heading, a text and the rows of a table. A name in braces stands for that limit.
-SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
-    "## Placement": (
-        "A call that would exceed a limit raises an error, and leaves the locator unchanged.",
-        {
-            "the points of a ring": "{POINTS_MAX}",
-            "the points for a weight of 1": "{VNODES_MAX}",
-            "a node's name": "{NODE_NAME_BYTES_MAX}",
-            "the replicas of a key under a policy": "{REPLICAS_MAX}",
-            "the buckets of `JumpHash`": "{JUMP_BUCKETS_MAX}",
-            "the buckets of `AnchorHash` and `MementoHash`": "{BUCKETS_MAX}",
-            "the slots of a Maglev table": "{MAGLEV_SLOTS_MAX}",
-            "the probes of `MultiProbe`": "{PROBES_MAX}",
-            "a table of partitions": "2^{PARTITION_POWER_MAX} partitions, "
-            "{PARTITION_REPLICAS_MAX} replicas, and {PARTITION_CELLS_MAX} for their product",
-            "a saved ring": "{SAVED_RING_BYTES_MAX}",
-            "a live ring": "{LIVE_POINTS_MAX} points, and {LIVE_ENTRY_BYTES_MAX} for each member",
-            "the partitions of exclusive owners": "{LIVE_PARTITIONS_MAX}",
-            "a line in a file of keys": "{FILE_LINE_BYTES_MAX}",
-            "a list of nodes for `--nodes-file`": "{NODES_FILE_BYTES_MAX}",
-            "a ring file in TOML": "{RING_FILE_BYTES_MAX}",
-            "the datacenters in a model of availability": "{AVAILABILITY_DATACENTERS_MAX}",
-        },
-    ),
+#: A text and the rows of a table. A name in braces stands for that limit.
+Section = tuple[str, dict[str, str]]
+
+PLACEMENT: Section = (
+    "A call that would exceed a limit raises an error, and leaves the locator unchanged.",
+    {
+        "the points of a ring": "{POINTS_MAX}",
+        "the points for a weight of 1": "{VNODES_MAX}",
+        "a node's name": "{NODE_NAME_BYTES_MAX}",
+        "the replicas of a key under a policy": "{REPLICAS_MAX}",
+        "the buckets of `JumpHash`": "{JUMP_BUCKETS_MAX}",
+        "the buckets of `AnchorHash` and `MementoHash`": "{BUCKETS_MAX}",
+        "the slots of a Maglev table": "{MAGLEV_SLOTS_MAX}",
+        "the probes of `MultiProbe`": "{PROBES_MAX}",
+        "a table of partitions": "2^{PARTITION_POWER_MAX} partitions, "
+        "{PARTITION_REPLICAS_MAX} replicas, and {PARTITION_CELLS_MAX} for their product",
+        "a saved ring": "{SAVED_RING_BYTES_MAX}",
+        "a live ring": "{LIVE_POINTS_MAX} points, and {LIVE_ENTRY_BYTES_MAX} for each member",
+        "the partitions of exclusive owners": "{LIVE_PARTITIONS_MAX}",
+        "a line in a file of keys": "{FILE_LINE_BYTES_MAX}",
+        "a list of nodes for `--nodes-file`": "{NODES_FILE_BYTES_MAX}",
+        "a ring file in TOML": "{RING_FILE_BYTES_MAX}",
+        "the datacenters in a model of availability": "{AVAILABILITY_DATACENTERS_MAX}",
+    },
+)
+SECTIONS: dict[str, Section] = {
     "## A cluster": (
         "A cluster file or a command that exceeds a limit is refused.",
         {
@@ -176,9 +179,10 @@ def shown(name: str) -> str:
     return next(f"{value // size:,} {unit}" for unit, size in units if value % size == 0)
 
 
+def section(text: str, rows: dict[str, str]) -> str:
+    written = f"{text}\n\n{table(('what', 'limit'), rows.items())}"
+    return re.sub(r"\{(\w+)\}", lambda found: shown(found[1]), written)
+
+
 def page() -> str:
-    parts = (
-        f"\n{heading}\n\n{text}\n\n{table(('what', 'limit'), rows.items())}\n"
-        for heading, (text, rows) in SECTIONS.items()
-    )
-    return HEAD + re.sub(r"\{(\w+)\}", lambda found: shown(found[1]), "".join(parts))
+    return HEAD + "".join(f"\n{heading}\n\n{section(*it)}\n" for heading, it in SECTIONS.items())

@@ -28,6 +28,20 @@ _GROUP_HOOKS = (
     "stored_commit save_pieces idle may_snapshot on_discard close_snapshot frees_segment unpin"
 )
 
+#: A class that finds nodes shows its lookups first, then its changes, and then the other members.
+_LOOKUPS = (
+    "get_node get_nodes get lookup_names lookup group_keys lookup_replicas handoffs local_first "
+    "position subset lookup_subsets get_nodes_by_token lookup_tokens bucket buckets slot partition "
+    "partitions holders assign_bounded get_node_instance get_node_hostname get_node_port "
+    "get_node_weight get_node_pos get_server range iterate_nodes"
+)
+_CHANGES = (
+    "add_node add_nodes remove_node remove_nodes set_weight set_nodes update_node replace_node "
+    "replace append pop resize assign rebalance update discard_changes set_replicas set_overload "
+    "set_min_move_seconds set_power regenerate"
+)
+LOCATOR_ORDER = (*_LOOKUPS.split(), *_CHANGES.split())
+
 INTRODUCTION = """\
 These pages describe every public class and function. A program that uses them keeps working with
 the next release, unless its users gain from a break. The changelog then has the step to take.

@@ -90,7 +90,8 @@ def measure(folder: Path, *suites: str) -> str:
 
 
 def page_of(run: dict, folder: Path) -> str:
-    for name in ("README.md", "docs/performance.md", "bench/RESULTS.md"):
+    pages = "docs/performance.md", "docs/cluster-performance.md"
+    for name in ("README.md", *pages, "bench/RESULTS.md"):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, folder / name)
     clean = folder / "raw.json"  # The tree of a developer has changes.

@@ -7,6 +7,7 @@ import json
 import re
 import shutil
 import sys
+import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ from bench.page import blocks, cells, chart, contents, markers  # noqa: E402
 from bench.page.comparisons import Comparison, Entry  # noqa: E402
 from bench.page.run import Refused, joined, of_newest_commit  # noqa: E402
 from bench.page.summary import Summary  # noqa: E402
+from bench.support import runner  # noqa: E402
 
 FILES = contents.WRITTEN
 COMMIT = "0123456789ab"
@@ -146,6 +148,8 @@ def row(unit: str, ours: list[float], theirs: list[float]) -> Comparison:
             "tie",
             "within 5%: 0.96x (0.96 to 0.97)",
         ),
+        ("s", [100] * 3, [93, 96, 97], "tie", "slightly behind: 0.96x (0.93 to 0.97)"),
+        ("s", [100] * 3, [101, 103, 130], "tie", "slightly ahead: 1.03x (1.01 to 1.30)"),
         ("s", [1, 2, 2], [4, 8], "lead", "4.00x faster (2.00 to 8.00)"),
         ("s", [10] * 8, [9] + [20] * 7, "noisy", "too noisy to tell: 2.00x (0.90 to 2.00)"),
         ("s", [10] * 9, [9] + [20] * 8, "lead", "2.00x faster (2.00 to 2.00)"),
@@ -294,12 +298,10 @@ def rows(text: str) -> list[list[str]]:
 
 
 def assert_the_readme_repeats_the_page(root: Path) -> None:
-    """And the page repeats the full tables, but none of its own rows."""
-    readme, page, tables = (
-        rows((root / name).read_text("utf-8"))
-        for name in (contents.README, contents.PAGE, contents.TABLES)
-    )
-    compared = [it[-5:] for it in page if re.match(r"too noisy|within 5%|\S+x \w+er \(", it[-1])]
+    """And the pages repeat the full tables, but none of their own rows."""
+    page, tables, readme, clusters = (rows((root / name).read_text("utf-8")) for name in FILES[:4])
+    verdict = r"too noisy|within 5%|slightly|\S+x \w+er \("
+    compared = [it[-5:] for it in page + clusters if re.match(verdict, it[-1])]
     peers = [re.sub(r" \d+(\.\d+)+", "", it[2]) for it in compared]  # The README has no versions.
     for _, ours, peer, _ in (it for it in readme if len(it) == 4):
         assert any(it[1].startswith(ours) for it in compared), "The README has drifted."
@@ -313,10 +315,21 @@ def assert_the_readme_repeats_the_page(root: Path) -> None:
 def test_the_readme_has_the_figures_of_the_page() -> None:
     assert_the_readme_repeats_the_page(ROOT)
     readme = (ROOT / contents.README).read_text("utf-8")
-    assert len(rows(readme)) == len(contents.PATHS_IN_README) + len(contents.PEERS_IN_README)
-    assert all(all(row) for row in rows(readme)), "A name in PEERS_IN_README matches no result."
+    assert len(rows(readme)) == len(contents.PATHS_IN_README)
+    peers = rows((ROOT / contents.CLUSTERS_PAGE).read_text("utf-8"))[: len(contents.MAIN_CONTESTS)]
+    assert [row[0] for row in peers] == list(contents.MAIN_CONTESTS)
+    assert all(map(all, peers)), "A name in MAIN_CONTESTS matches no result."
     by_hand = markers.rewrite(readme, dict.fromkeys(markers.read(readme), ""))
     assert re.findall(r"[\d.]+x\s+(?:faster|slower|higher|lower)", by_hand) == []
+
+
+@pytest.mark.soak
+def test_make_bench_repeats_the_readme_and_its_chart() -> None:
+    shown = {*contents.PATHS_IN_README, *contents.PATHS_IN_CHART}
+    cases = runner.catalog(sorted({*map(contents.suite_of, shown)}), {})
+    assert shown <= {case.name for case in cases if "headline" in case.marks}
+    groups = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["dependency-groups"]
+    assert any(name.startswith("numba") for name in groups["bench"])
 
 
 def test_the_chart_has_the_best_peer_and_the_known_libraries() -> None:
@@ -353,15 +366,11 @@ def test_the_page_names_every_loss_once() -> None:
         "failover/e": trial("ringleader", "Rolling restart", Celery=outcome(1, restarts=1)),
         "failover/f": trial("Redis", "Rolling restart", Celery=outcome(1, repeats=3)),
     }
-    summary = Summary(joined([results(cases)]))
-    page, readme = summary.of_page(), summary.of_readme()["Peers"]
+    page = Summary(joined([results(cases)])).of_page()
     assert "\n|  |  | etcd 3.4 | 1/s, " in page["Headlines"]
     table, named = page["Losses"].split("\n\n")
     assert [line.split(" | ")[1] for line in table.splitlines()[2:]] == ["Script"]
-    assert named.splitlines() == [
-        "- **Among the headline figures:** SET, to Valkey; Jobs, to Redis.",
-        "- **In the tables of faults, to Redis:** redis-py (killed); Celery (rolling restart).",
-    ]
+    assert named.endswith(" for redis-py (killed), Celery (rolling restart).")
     assert "| Reserve | 1/s, " in page["Reservations and batches"]
     assert "| redis-py | 3.0 / 2.0 | 2.5 / down | 1 / 4 |  |" in page["Pauses"]
     assert "| Celery | 6.0 / 6.2 |  | 0 / 0 | 1, 0, 0 / 0, 3, 0 |" in page["Pauses"]
@@ -369,8 +378,9 @@ def test_the_page_names_every_loss_once() -> None:
     assert "| ringleader with Raft | 1,300 | 1 |" in page["Jobs"]
     assert "".join(page.values()).count(COMMIT) == 1
 
-    assert "datacenter: 1 of 1,300, against 5 of 50 | BullMQ's Lua scripts: 6.00x slower" in readme
-    assert "| etcd | `SET` with 32 clients: 7.00x faster |  |" in readme
+    peers = page["Peers"]
+    assert "datacenter: 1 of 1,300, against 5 of 50 | BullMQ's Lua scripts: 6.00x slower" in peers
+    assert "| etcd | `SET` with 32 clients: 7.00x faster |  |" in peers
 
 
 def test_the_headlines_have_what_programs_use() -> None:
@@ -385,7 +395,7 @@ def test_the_headlines_have_what_programs_use() -> None:
     page = summary.of_page()
     assert "| Raft, with `Driver` | 9/s" in page["Headlines"]
     assert "| Raft |" not in page["Headlines"]
-    assert "Lock, with kazoo, to ZooKeeper." in page["Losses"]
+    assert re.search(r"\| Lock, with kazoo \|.* \| ZooKeeper \|.*slower", page["Headlines"])
 
 
 @pytest.fixture
@@ -430,7 +440,7 @@ def test_the_hot_paths_are_written_alone_until_a_whole_run_replaces_them(
     assert command.main([saved(copy, only(run, "lookup")), *options]) == 1
     suites = map(contents.suite_of, contents.HOT_PATHS.cases)
     assert command.main([saved(copy, only(run, *suites)), *options]) == 0
-    assert written(copy)[3] == written(ROOT)[3]
+    assert written(copy)[3:5] == written(ROOT)[3:5]
     assert b"8.00 ns per key" in (copy / contents.CHART).read_bytes()
     for old, new in zip(before, generated(), strict=True):
         changed = {name for name in old if old[name] != new[name]}
@@ -443,6 +453,7 @@ def test_the_hot_paths_are_written_alone_until_a_whole_run_replaces_them(
 
     assert command.main([saved(copy, results()), "--root", str(copy)]) == 0
     assert set(re.findall(r"commit (\w{8})", str(generated()))) == {COMMIT[:8]}
+    assert COMMIT in (copy / contents.CLUSTERS_PAGE).read_text("utf-8")
     assert "Other processes" not in str(generated())
 
 

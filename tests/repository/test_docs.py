@@ -64,7 +64,7 @@ def test_the_python_of_a_page(page: str) -> None:
 @pytest.mark.parametrize(
     "page",
     [
-        "concepts.md",
+        "cluster-concepts.md",
         "howto/keys.md",
         "howto/log.md",
         "howto/move-data.md",

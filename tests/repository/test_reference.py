@@ -85,6 +85,14 @@ def test_a_compiled_method_is_shown_with_its_public_types(reference: api.Referen
     assert signature("node", ring.members["node"]) == "def node(name: str) -> Node"
 
 
+def test_a_locator_shows_its_lookups_and_then_its_changes(reference: api.Reference) -> None:
+    ring = next(item for item in reference.items if item.path == "ringleader.HashRing")
+    names = list(ring.members)
+    assert names[:2] == ["get_node", "get_nodes"]
+    assert names.index("lookup_replicas") < names.index("add_node")
+    assert names.index("update_node") < names.index("vnodes")
+
+
 def test_no_two_headings_of_a_page_have_the_same_anchor() -> None:
     for path in [*REFERENCE.glob("api/*.md"), REFERENCE / "cli.md"]:
         headings = re.findall(r"^##+ (.*)", path.read_text(encoding="utf-8"), re.M)
