@@ -193,11 +193,8 @@ PAGES = (
             Section(
                 "Maglev, JumpHash and MultiProbe",
                 (
-                    Entry("ringleader.placement.maglev"),
                     Entry("ringleader.placement.Maglev", ALL, inherited=True),
-                    Entry("ringleader.placement.jump"),
                     Entry("ringleader.placement.JumpHash", ALL, inherited=True),
-                    Entry("ringleader.placement.multiprobe"),
                     Entry("ringleader.placement.MultiProbe", ALL, inherited=True),
                 ),
             ),
@@ -222,7 +219,6 @@ PAGES = (
                         "c margin locator acquire release acquired diverted loads capacities "
                         "excess",
                     ),
-                    Entry("ringleader.placement.bounded_keys"),
                     Entry("ringleader.placement.BoundedKeys", ALL),
                     Entry("ringleader.placement.bounded_keys.Move"),
                 ),
@@ -541,7 +537,6 @@ PAGES = (
                     Entry("ringleader.consensus.paxos.Config"),
                     Entry("ringleader.consensus.paxos.Status"),
                     Entry("ringleader.consensus.paxos.PeerStatus"),
-                    Entry("ringleader.consensus.paxos.ballot"),
                 ),
             ),
             Section(
@@ -664,7 +659,6 @@ PAGES = (
                 "Logs and disks",
                 (
                     Entry("ringleader.storage"),
-                    Entry("ringleader.storage.wal"),
                     Entry(
                         "ringleader.storage.wal.Wal",
                         "load groups group drop flush mark",
@@ -682,7 +676,6 @@ PAGES = (
                         "load",
                         without=f"{_STORAGE} {_GROUP_HOOKS}",
                     ),
-                    Entry("ringleader.storage.directory"),
                     Entry(
                         "ringleader.storage.directory.Directory",
                         "fileno poll wait close",
@@ -691,7 +684,6 @@ PAGES = (
                         hidden="frugal advice",
                     ),
                     Entry("ringleader.storage.files", "Disk Reader"),
-                    Entry("ringleader.storage.memory"),
                     Entry(
                         "ringleader.storage.memory.MemoryStorage",
                         without=f"{_STORAGE} stored_position",
