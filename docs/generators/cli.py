@@ -31,7 +31,7 @@ OPTION = re.compile(r"(`[^`]*`)|(?<![\w-])(--[a-z][a-z-]*[a-z]|\$[A-Z_]+)")
 
 
 #: An option that this many commands describe in the same words is described only once.
-COMMON_MIN = 3
+COMMON_MIN = 2
 
 Row = tuple[str, str]
 
@@ -40,12 +40,11 @@ def page() -> str:
     root = click.Context(app, info_name="ringleader")
     common = _common(root)
     blocks = [HEAD]
-    rows = (
-        (f"[`{name}`](#ringleader-{name})", _prose(summary))
-        for summaries in GROUPS.values()
-        for name, summary in summaries.items()
-    )
-    blocks.append(markup.table(("Command", "What it does"), rows))
+    links = {
+        title: ", ".join(f"[`{name}`](#ringleader-{name})" for name in names)
+        for title, names in GROUPS.items()
+    }
+    blocks.append("\n".join(f"- **{title}:** {names}" for title, names in links.items()))
     for title, names in GROUPS.items():
         blocks.append(f"## {title}")
         for name in names:
