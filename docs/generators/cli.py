@@ -31,7 +31,7 @@ OPTION = re.compile(r"(`[^`]*`)|(?<![\w-])(--[a-z][a-z-]*[a-z]|\$[A-Z_]+)")
 
 
 #: An option that this many commands describe in the same words is described only once.
-COMMON_MIN = 2
+COMMON_MIN = 3
 
 Row = tuple[str, str]
 

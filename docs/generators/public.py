@@ -645,7 +645,6 @@ PAGES = (
         summary="This package keeps the logs and snapshots of consensus groups on disk or in "
         "memory.",
         guides="See [how to use your own transport or storage](../driver.md).",
-        module="ringleader.storage",
         sections=(
             Section(
                 "A log without consensus",
@@ -658,7 +657,6 @@ PAGES = (
             Section(
                 "Logs and disks",
                 (
-                    Entry("ringleader.storage"),
                     Entry(
                         "ringleader.storage.wal.Wal",
                         "load groups group drop flush mark",
@@ -702,12 +700,10 @@ PAGES = (
         summary="The simulator tests consensus and your state machines in virtual time, with "
         "injected faults.",
         guides="See [how to test a state machine](../driver.md#test-the-machine-under-faults).",
-        module="ringleader.sim",
         sections=(
             Section(
                 "Runs and checks",
                 (
-                    Entry("ringleader.sim"),
                     Entry("ringleader.sim.user", "simulate Findings"),
                     Entry("ringleader.sim.runner.Report", constructor=False),
                     Entry("ringleader.sim.runner.Failure", constructor=False),

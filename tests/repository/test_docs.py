@@ -103,6 +103,7 @@ def test_the_programs_of_a_page(page: str, tmp_path: Path) -> None:
 READMES = sorted((ROOT / "python").rglob("README.md"))
 PAGES = [*sorted(DOCS.rglob("*.md")), *sorted(ROOT.glob("*.md")), *READMES]
 PAGES += sorted(ROOT.glob("bench/*.md")) + sorted(ROOT.glob("deploy/*.md"))
+PAGES += [ROOT / "tests" / "README.md"]
 
 
 @pytest.mark.parametrize("core", ["raft", "paxos"])

@@ -36,7 +36,7 @@ def runs_in_ci(path):
 
 
 def test_each_promise_has_a_test_of_real_processes_in_every_run_of_ci():
-    page = (TESTS.parent / "docs/internals/promises.md").read_text("utf-8")
+    page = (TESTS / "README.md").read_text("utf-8")
     rows = page.partition("| promise | method | tests |")[2].partition("\n\n")[0].splitlines()[2:]
     assert rows
     for row in rows:
