@@ -28,6 +28,20 @@ _GROUP_HOOKS = (
     "stored_commit save_pieces idle may_snapshot on_discard close_snapshot frees_segment unpin"
 )
 
+#: A class that finds nodes shows its lookups first, then its changes, and then the other members.
+_LOOKUPS = (
+    "get_node get_nodes get lookup_names lookup group_keys lookup_replicas handoffs local_first "
+    "position subset lookup_subsets get_nodes_by_token lookup_tokens bucket buckets slot partition "
+    "partitions holders assign_bounded get_node_instance get_node_hostname get_node_port "
+    "get_node_weight get_node_pos get_server range iterate_nodes"
+)
+_CHANGES = (
+    "add_node add_nodes remove_node remove_nodes set_weight set_nodes update_node replace_node "
+    "replace append pop resize assign rebalance update discard_changes set_replicas set_overload "
+    "set_min_move_seconds set_power regenerate"
+)
+LOCATOR_ORDER = (*_LOOKUPS.split(), *_CHANGES.split())
+
 INTRODUCTION = """\
 These pages describe every public class and function. A program that uses them keeps working with
 the next release, unless its users gain from a break. The changelog then has the step to take.
@@ -179,11 +193,8 @@ PAGES = (
             Section(
                 "Maglev, JumpHash and MultiProbe",
                 (
-                    Entry("ringleader.placement.maglev"),
                     Entry("ringleader.placement.Maglev", ALL, inherited=True),
-                    Entry("ringleader.placement.jump"),
                     Entry("ringleader.placement.JumpHash", ALL, inherited=True),
-                    Entry("ringleader.placement.multiprobe"),
                     Entry("ringleader.placement.MultiProbe", ALL, inherited=True),
                 ),
             ),
@@ -208,7 +219,6 @@ PAGES = (
                         "c margin locator acquire release acquired diverted loads capacities "
                         "excess",
                     ),
-                    Entry("ringleader.placement.bounded_keys"),
                     Entry("ringleader.placement.BoundedKeys", ALL),
                     Entry("ringleader.placement.bounded_keys.Move"),
                 ),
@@ -527,7 +537,6 @@ PAGES = (
                     Entry("ringleader.consensus.paxos.Config"),
                     Entry("ringleader.consensus.paxos.Status"),
                     Entry("ringleader.consensus.paxos.PeerStatus"),
-                    Entry("ringleader.consensus.paxos.ballot"),
                 ),
             ),
             Section(
@@ -636,7 +645,6 @@ PAGES = (
         summary="This package keeps the logs and snapshots of consensus groups on disk or in "
         "memory.",
         guides="See [how to use your own transport or storage](../driver.md).",
-        module="ringleader.storage",
         sections=(
             Section(
                 "A log without consensus",
@@ -649,8 +657,6 @@ PAGES = (
             Section(
                 "Logs and disks",
                 (
-                    Entry("ringleader.storage"),
-                    Entry("ringleader.storage.wal"),
                     Entry(
                         "ringleader.storage.wal.Wal",
                         "load groups group drop flush mark",
@@ -668,7 +674,6 @@ PAGES = (
                         "load",
                         without=f"{_STORAGE} {_GROUP_HOOKS}",
                     ),
-                    Entry("ringleader.storage.directory"),
                     Entry(
                         "ringleader.storage.directory.Directory",
                         "fileno poll wait close",
@@ -677,7 +682,6 @@ PAGES = (
                         hidden="frugal advice",
                     ),
                     Entry("ringleader.storage.files", "Disk Reader"),
-                    Entry("ringleader.storage.memory"),
                     Entry(
                         "ringleader.storage.memory.MemoryStorage",
                         without=f"{_STORAGE} stored_position",
@@ -696,12 +700,10 @@ PAGES = (
         summary="The simulator tests consensus and your state machines in virtual time, with "
         "injected faults.",
         guides="See [how to test a state machine](../driver.md#test-the-machine-under-faults).",
-        module="ringleader.sim",
         sections=(
             Section(
                 "Runs and checks",
                 (
-                    Entry("ringleader.sim"),
                     Entry("ringleader.sim.user", "simulate Findings"),
                     Entry("ringleader.sim.runner.Report", constructor=False),
                     Entry("ringleader.sim.runner.Failure", constructor=False),
