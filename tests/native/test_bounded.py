@@ -155,6 +155,26 @@ def test_surplus_of_any_locator() -> None:
         assert (np.bincount(kept, minlength=nodes) <= size // nodes).all()
 
 
+@pytest.mark.parametrize("reach", [0, 1, 4, 30])
+def test_diverted_keys_take_the_first_node_with_room(bounded: ModuleType, reach: int) -> None:
+    """Equal keys go on where the one before them has stopped, and some find no room."""
+    on = table(bounded, [2] * 30)
+    keys = sorted(f"user:{number % 7}" for number in range(70))
+    rows, room = np.arange(2, 70, dtype=np.uint64), np.arange(30, dtype=np.uint64) % 4
+    owners, left, wanted = np.full(70, 99, np.uint32), room.tolist(), [99, 99]
+    for key in keys[2:]:
+        wanted.append(next((it for it in on.walk(key, 30)[:reach] if left[it]), 99))
+        if wanted[-1] != 99:
+            left[wanted[-1]] -= 1
+    column = KEYS[bounded].Column(keys)
+    bounded.divert(on, column, rows, owners, room, reach)
+    assert (owners.tolist(), room.tolist()) == (wanted, left)
+    with pytest.raises(ValueError, match="length"):
+        bounded.divert(on, column, rows, owners, room[1:], reach)
+    with pytest.raises(ValueError, match="outside"):
+        bounded.divert(on, column, rows + np.uint64(70), owners, room, reach)
+
+
 def test_hashes_are_those_of_the_ring(bounded: ModuleType, simd: str) -> None:
     keys: list[Any] = [*(f"user:{i}" for i in range(1500)), b"x", 7, -1, "naïve", ""]
     for kind in range(4):

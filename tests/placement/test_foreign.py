@@ -104,6 +104,10 @@ def test_columns_as_text(implementation: str) -> None:
         for keys in cells, list(cells), cells.astype(object), arrow, arrow.dictionary_encode():
             assert column(keys).ints_as_text(1, 1100).tolist() == [b"%d" % n for n in cells[1:1100]]
     assert column(["a", 1]).ints_as_text(0, 1) is None
+    numbers = [0, -1, -(2**63), 2**63 - 1, np.int64(-7), np.int64(2**63 - 1)]
+    for last in (5, 2**63, np.uint64(2**64 - 1), np.int32(-3), "a"):
+        keys = [*numbers, last]
+        assert column(keys).ints_as_text(1, 7).tolist() == [str(it).encode() for it in keys[1:]]
     for keys in [1, 2, True], [1, 2, 1.0], pa.array([1, 2, None]):
         with pytest.raises(errors.KeyTypeError, match="position 2"):
             column(keys).ints_as_text(1, 3).tolist()

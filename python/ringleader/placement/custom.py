@@ -272,7 +272,8 @@ class CustomRing(PointRing):
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, CustomRing):
             return NotImplemented
-        return self._arguments() == other._arguments()
+        fields = operator.attrgetter("_points", "nodes", "_hash", "_search", "int_keys")
+        return fields(self) == fields(other)
 
     def __repr__(self) -> str:
         settings = f"{self._described()}, search={self._search!r}{foreign.described(self.int_keys)}"

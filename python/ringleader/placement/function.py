@@ -356,6 +356,16 @@ def has_function(locator: object) -> bool:
     return isinstance(locator, FunctionLocator)
 
 
+def for_functions(keys: KeyColumn, *locators: object) -> KeyColumn:
+    """The keys as Python objects if only functions get them, so that they are converted once."""
+    if all(
+        it._has_function if isinstance(it, TableLocator) else type(it) is FunctionLocator
+        for it in locators
+    ):
+        return cast("KeyColumn", list(own_keys(keys)))
+    return keys
+
+
 def not_a_locator(given: object) -> str:
     """The end of a message for an argument that is no locator."""
     kind = type(given)
