@@ -62,6 +62,17 @@ INHERENT = {
     r"first get_nodes\((zones|dcs)\) \| jump": (
         "A policy reads each node once, and a change of JumpHash reads none."
     ),
+    r"(select\S*|outgoing\S*) \| function \| (list-bytes|numpy-S) ": (
+        "It also looks up each key and its text, and takes 4.4 times as long as with as_bytes."
+    ),
+    r"log: (iterate|reversed) .* 100000 ": (
+        "The list's new memory costs 3,548 page faults, as a list of as many tuples does. A loop "
+        "that keeps no entry takes 71 ns for each, and 62 ns in a log of 1,000."
+    ),
+    r"change: build\S* \| balanced \| 10000 ": (
+        "Each join changes the due share of every node, and the points follow from those shares. "
+        "A node takes 100,000 instructions in a ring of 300, and 490,000 in one of 10,000."
+    ),
 }
 
 
