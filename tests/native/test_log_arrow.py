@@ -1,5 +1,7 @@
 """Both logs take binary columns of PyArrow without a Python object for each value."""
 
+import sys
+
 import pytest
 
 from ringleader._native import log as native
@@ -57,3 +59,9 @@ def test_a_series_is_appended_as_its_list(kernel, library):
     with pytest.raises(SettingTypeError, match="position 1"):
         log.append(1, series([b"a", None]))
     assert [payload for _, payload in log] == VALUES
+
+
+def test_numbers_of_a_nullable_series_keep_their_bytes(kernel):
+    log = kernel.Log()
+    log.append(1, pytest.importorskip("pandas").Series([1, 2], dtype="Int16"))
+    assert [int.from_bytes(payload, sys.byteorder) for _, payload in log] == [1, 2]
