@@ -866,7 +866,7 @@ def test_a_copy_is_equal_and_independent(log: ModuleType, copied: Any, base: int
 def test_a_copy_may_need_several_blocks() -> None:
     made, numbers = native.Log(), np.arange(BLOCK_ENTRIES_MAX + 5, dtype="<u4")
     made.append(1, numbers)
-    assert np.array_equal(copy.copy(made).payload.view("<u4"), numbers)
+    assert np.array_equal(copy.deepcopy(made).payload.view("<u4"), numbers)
 
 
 # --- dropping -----------------------------------------------------------------------------------
