@@ -654,3 +654,11 @@ def test_an_error_in_a_key_takes_no_place() -> None:
     with pytest.raises(KeyTypeError):
         loads.acquire(Index())  # type: ignore[arg-type]
     assert len(loads) == 0
+
+
+def test_a_hot_key_fills_its_nodes_in_the_order_of_its_walk() -> None:
+    """Its copies are diverted in several blocks."""
+    locator = JumpHash([f"node-{number}" for number in range(10)])
+    loads = np.bincount(assign_bounded(locator, ["hot"] * 3000, c=1.25), minlength=10)
+    walked = [locator.names.index(name) for name in locator.get_nodes("hot", 10)]
+    assert loads[walked].tolist() == [375] * 8 + [0] * 2

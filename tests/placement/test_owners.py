@@ -1,5 +1,6 @@
 """Keys as data frames hold them; nulls; owners as names and as batches."""
 
+import array
 import sys
 import uuid
 from collections.abc import Iterator
@@ -11,7 +12,7 @@ from placement.test_locators import KINDS, NODES, Kind
 
 from ringleader import HashRing, Replicas, errors, kernels
 from ringleader.keys import as_column, uuid_keys
-from ringleader.placement import NO_NODE, JumpHash, KetamaRing
+from ringleader.placement import NO_NODE, CustomRing, JumpHash, KetamaRing
 
 pytestmark = pytest.mark.usefixtures("numbers_ignore_zones")
 
@@ -354,3 +355,22 @@ def test_a_missing_key_of_pandas_is_a_null(dtype: str, count: int) -> None:
         assert RING.lookup(column, nulls="keep")[-1] == NO_NODE
         with pytest.raises(errors.KeyTypeError, match=f"position {2 * count} is (null|None)"):
             RING.lookup(column)
+
+
+def test_an_array_that_changes_during_the_call_is_grouped_as_it_was() -> None:
+    numbers = array.array("q", range(12))
+
+    def changing(key):
+        numbers.reverse()
+        numbers.append(0)
+        return key % 2
+
+    ring = CustomRing({0: "even", 1: "odd"}, hash=changing, search=">=")
+    batches = ring.group_keys(numbers, nulls="keep")
+    assert batches == {"even": [0, 2, 4, 6, 8, 10], "odd": [1, 3, 5, 7, 9, 11]}
+
+
+def test_a_table_of_one_struct_column_is_grouped_by_its_field() -> None:
+    keys = [f"user:{number}" for number in range(20)]
+    batches = RING.group_keys(pa.table({"id": [{"key": key} for key in keys]}))
+    assert {name: batch.to_pylist() for name, batch in batches.items()} == RING.group_keys(keys)
