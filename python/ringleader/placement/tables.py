@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from operator import attrgetter
 
 from ringleader import kernels, limits
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from ringleader.keys import Kernel, Key, KeyColumn
     from ringleader.placement.foreign import IntKeys
     from ringleader.placement.node import Node
-    from ringleader.placement.signatures import Direct
 
     #: The table of any locator, and that of a ring of points.
     type Placer = kernels.placer.Placer[kernels.placer.State | None, Node]
@@ -27,8 +26,6 @@ else:
     typing = LazyModule("typing")
     Placer = RingPlacer = kernels.placer.Placer
 
-#: Answers for exact lists, tuples and arrays in compiled code. The decorated method does the rest.
-DIRECT: Direct[Iterable[str | Node]] = kernels.lookups.DirectPath(kernels)  # type: ignore[assignment]
 _PLACE = attrgetter("dc", "zone")
 
 
