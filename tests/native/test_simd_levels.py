@@ -1,5 +1,6 @@
 """One switch sets the level of SIMD instructions in every kernel that has a choice."""
 
+import os
 import platform
 import subprocess
 
@@ -35,6 +36,9 @@ def test_an_unknown_level_changes_nothing():
 @pytest.mark.ci
 @pytest.mark.needs("objdump")
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="Only x86-64 asks the CPU.")
+@pytest.mark.skipif(
+    "RINGLEADER_SANITIZED" in os.environ, reason="That build keeps functions that nobody calls."
+)
 def test_no_kernel_detects_the_level_behind_the_switch():
     def detects(kernel):
         return b"xgetbv" in subprocess.check_output(["objdump", "--disassemble", kernel.__file__])
